@@ -112,7 +112,8 @@ impl<'a> Calls<'a> {
         }
         let mut answers = Vec::new();
         for event in &events {
-            let (index, flags) = (event.data.u64() as usize, event.flags);
+            let index = event.data.u64() as usize;
+            let flags = event.flags;
             if flags.intersects(epoll::EventFlags::IN | epoll::EventFlags::HUP | epoll::EventFlags::ERR) {
                 self.connections[index].receive(&mut self.scratch, &mut answers)?;
             }

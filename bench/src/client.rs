@@ -193,7 +193,8 @@ fn until_done(
         context.check_interrupted()?;
         broker.check_alive()?;
         if Instant::now() >= deadline {
-            let (kind, log) = (broker.kind().name(), broker.log_end());
+            let kind = broker.kind().name();
+            let log = broker.log_end();
             return Err(format!("{kind} {complaint}: {problem}; its log ends:\n{log}").into());
         }
         thread::sleep(Duration::from_millis(20));

@@ -184,7 +184,8 @@ impl<'a, W: Work> Generator<'a, W> {
                 return Err(Failure::Interrupted);
             }
             for event in &events {
-                let (index, flags) = (event.data.u64() as usize, event.flags);
+                let index = event.data.u64() as usize;
+                let flags = event.flags;
                 if flags.intersects(epoll::EventFlags::IN | epoll::EventFlags::HUP | epoll::EventFlags::ERR) {
                     now = self.receive(index, count)?;
                     last_answer = now;

@@ -113,7 +113,8 @@ fn file_name(sha256: &str, machine: &Machine, options: &str) -> String {
 }
 
 fn encode(step: &Step, unix_ms: i64, run: &Run) -> String {
-    let (figures, failed) = (run.as_ref().ok().map(|figures| &figures.0), run.as_ref().err());
+    let figures = run.as_ref().ok().map(|figures| &figures.0);
+    let failed = run.as_ref().err();
     let line = json!({
         "unix_ms": unix_ms, "pass": step.pass, "row": step.row.name, "broker": step.kind.name(),
         "failed": failed, "figures": figures,

@@ -177,7 +177,8 @@ fn check_running(options: &Options, chosen: &[&Row]) -> Result<()> {
 
 /// Downloads or builds what the rows need. Also returns the older Apache Kafka.
 fn install(options: &Options, chosen: &[&Row]) -> Result<(Installed, Option<Kafka>)> {
-    let (home, settings) = (&options.home, &options.kafka_settings);
+    let home = &options.home;
+    let settings = &options.kafka_settings;
     let starts_kafka = |row: &Row| options.kinds.iter().any(|&kind| kind.is_kafka() && row.measures(kind));
     let new = chosen.iter().any(|row| row.has(Trait::Java) || starts_kafka(row) && !row.has(Trait::OldKafka));
     let old = chosen.iter().any(|row| starts_kafka(row) && row.has(Trait::OldKafka));

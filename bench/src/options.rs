@@ -185,11 +185,17 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
     let quick = args.iter().any(|arg| arg == "--quick");
     if quick {
         options.rows = row_names(&rows::QUICK.map(|(name, _)| name).join(","))?;
-        (options.seconds, options.burst_seconds, options.fixed_seconds, options.long_seconds) =
-            (1.5, 4.0, 4.0, 10.0);
-        (options.hot_bytes, options.cold_bytes, options.kill_bytes) = (256 << 20, 1_000_000_000, 300_000_000);
+        options.seconds = 1.5;
+        options.burst_seconds = 4.0;
+        options.fixed_seconds = 4.0;
+        options.long_seconds = 10.0;
+        options.hot_bytes = 256 << 20;
+        options.cold_bytes = 1_000_000_000;
+        options.kill_bytes = 300_000_000;
     }
-    let (mut only, mut passes, mut long_seconds) = (None, None, None);
+    let mut only = None;
+    let mut passes = None;
+    let mut long_seconds = None;
     if let Some([_, name]) = args.array_windows().rfind(|[arg, _]| arg == "--machine") {
         options.set_machine(name)?;
         only = Some(vec![Kind::Ottla]);
@@ -318,8 +324,10 @@ impl Options {
     }
 
     fn set_seconds(&mut self, seconds: f64) {
-        (self.seconds, self.burst_seconds, self.fixed_seconds, self.long_seconds) =
-            (seconds, seconds, seconds, seconds);
+        self.seconds = seconds;
+        self.burst_seconds = seconds;
+        self.fixed_seconds = seconds;
+        self.long_seconds = seconds;
     }
 }
 

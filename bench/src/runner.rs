@@ -41,7 +41,8 @@ pub fn measure(
 ) -> Result<()> {
     let mut steps = plan(chosen, &context.options.kinds, context.options.passes);
     steps.retain(|step| !results.has(step));
-    let (mut number, started) = (0, Instant::now());
+    let mut number = 0;
+    let started = Instant::now();
     let mut append_rates = Vec::new();
     for turn in steps.chunk_by(|a, b| (a.pass, a.kind) == (b.pass, b.kind)) {
         let key = (turn[0].pass, turn[0].kind);
@@ -54,8 +55,9 @@ pub fn measure(
         let append_rate = append_rates.iter().find(|(of, _)| *of == key).map(|(_, rate)| *rate);
         for step in turn {
             number += 1;
-            let (minutes, row, kind) =
-                (started.elapsed().as_secs_f64() / 60.0, step.row.name, step.kind.name());
+            let minutes = started.elapsed().as_secs_f64() / 60.0;
+            let row = step.row.name;
+            let kind = step.kind.name();
             eprintln!("[{number}/{}, {minutes:.1} min] pass {}: {row}, {kind}", steps.len(), step.pass + 1);
             let run = match run(context, step, append_rate) {
                 Ok(figures) => Ok(figures),

@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn stops_are_shares_of_the_time_between_two_marks() {
-        let (at, ms) = (Instant::now(), Duration::from_millis);
+        let at = Instant::now();
+        let ms = Duration::from_millis;
         let later = Mark { at: at + ms(2000), stopped: ms(257), stolen: ms(510) };
         let stops = later.since(Mark { at, stopped: ms(7), stolen: ms(10) });
         assert_eq!(stops, Stops { stopped_percent: 12.5, stolen_percent: 25.0 });

@@ -141,7 +141,8 @@ impl Session {
     /// Handles all complete incoming records, and then encrypts the request, if there is one. Returns the
     /// number of bytes that it has put into `plaintext`.
     fn advance(&mut self, plaintext: &mut [u8]) -> io::Result<usize> {
-        let (mut handled, mut decrypted) = (0, 0);
+        let mut handled = 0;
+        let mut decrypted = 0;
         loop {
             let UnbufferedStatus { discard, state } =
                 self.connection.process_tls_records(&mut self.incoming[handled..self.received]);

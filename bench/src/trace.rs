@@ -72,7 +72,8 @@ fn counts(text: &str) -> Vec<(String, u64)> {
     text.lines()
         .filter_map(|line| {
             let mut fields = line.split_ascii_whitespace();
-            let (name, calls) = (fields.next()?, fields.next()?.parse().ok()?);
+            let name = fields.next()?;
+            let calls = fields.next()?.parse().ok()?;
             (name != "total").then(|| (name.to_owned(), calls))
         })
         .collect()

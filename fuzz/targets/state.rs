@@ -109,7 +109,8 @@ fn queue(input: &[u8]) -> bool {
     row.state = state.to_vec().into();
     let Some(window) = share_rows::decode(&row, &clock) else { return false };
     let origin = share_rows::origin_of(&row).unwrap();
-    (row.start, row.state) = (Offset(window.start()), share_rows::encode(&window, origin, &clock).into());
+    row.start = Offset(window.start());
+    row.state = share_rows::encode(&window, origin, &clock).into();
     assert_eq!(share_rows::encode(&share_rows::decode(&row, &clock).unwrap(), origin, &clock), row.state);
     true
 }

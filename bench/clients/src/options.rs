@@ -91,7 +91,9 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &Path) -> Result<Comm
             "--clients" => options.clients = list(&arg, &value()?, Client::parse)?,
             "--passes" => options.passes = number(&arg, &value()?, 1, 100)?,
             "--quick" => {
-                (options.quick, options.passes, options.brokers) = (true, 1, vec![Kind::Sink]);
+                options.quick = true;
+                options.passes = 1;
+                options.brokers = vec![Kind::Sink];
             }
             "--ottla" => options.ottla = Some(value()?.into()),
             "--memory" => options.memory = value()?,

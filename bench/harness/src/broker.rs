@@ -223,8 +223,11 @@ impl Prepared {
         let started = Instant::now();
         let Prepared { kind, dir, addr, tls, http, command } = self;
         let process = Launched::start(command, dir.join("log"))?;
-        let (pid, uses_tls, owned) = (process.pid(), tls.is_some(), Some(process));
-        let (prefix, sampler) = (String::new(), Sampler::start(pid));
+        let pid = process.pid();
+        let uses_tls = tls.is_some();
+        let owned = Some(process);
+        let prefix = String::new();
+        let sampler = Sampler::start(pid);
         Ok(Broker { kind, dir, addr, tls, http, uses_tls, owned, pid, prefix, sampler, started })
     }
 }
@@ -233,7 +236,9 @@ impl Broker {
     /// Borrows a process that already runs. `dir` is for files of the benchmark. See [`Broker::scoped`] for
     /// `prefix`.
     pub fn borrow(kind: Kind, addr: SocketAddr, pid: u32, dir: &Path, prefix: String) -> Broker {
-        let (dir, sampler, started) = (dir.to_owned(), Sampler::start(pid), Instant::now());
+        let dir = dir.to_owned();
+        let sampler = Sampler::start(pid);
+        let started = Instant::now();
         Broker {
             kind,
             dir,

@@ -56,7 +56,8 @@ impl Device {
     /// Finds the device. `None` if the file system has no single device (tmpfs, overlay, btrfs).
     pub fn of(dir: &Path) -> io::Result<Option<Device>> {
         let id = fs::metadata(dir)?.dev();
-        let (major, minor) = (rustix::fs::major(id), rustix::fs::minor(id));
+        let major = rustix::fs::major(id);
+        let minor = rustix::fs::minor(id);
         let stats = fs::read_to_string("/proc/diskstats")?;
         Ok(find(&stats, major, minor).map(|(name, _)| Device { major, minor, name }))
     }
@@ -222,7 +223,9 @@ fn append_to(path: &Path, time: Duration, stop: impl Fn() -> bool) -> io::Result
     // A new file begins at this length, which bounds the space on a fast disk.
     const FILE_MAX: usize = 4096 * MIB;
     let mut memory = Aligned::noise(MIB);
-    let (mut spent, mut counted, mut bytes) = (Duration::ZERO, Duration::ZERO, 0);
+    let mut spent = Duration::ZERO;
+    let mut counted = Duration::ZERO;
+    let mut bytes = 0;
     loop {
         let (mut file, _) = zeroed(path, 0)?;
         for _ in 0..FILE_MAX / MIB {

@@ -80,7 +80,8 @@ impl Sampler {
         let stop = Arc::new(AtomicBool::new(false));
         let anonymous_peak = Arc::new(AtomicU64::new(0));
         let thread = thread::spawn({
-            let (stop, peak) = (Arc::clone(&stop), Arc::clone(&anonymous_peak));
+            let stop = Arc::clone(&stop);
+            let peak = Arc::clone(&anonymous_peak);
             move || {
                 while !stop.load(Ordering::Relaxed) {
                     let Ok(now) = memory(pid) else { return };

@@ -74,14 +74,16 @@ impl Broker {
         let start = Instant::now();
         self.process.start_again()?;
         let (new_kafka, address) = addresses(&mut self.process)?;
-        (*kafka, self.address) = (new_kafka.to_string(), address);
+        *kafka = new_kafka.to_string();
+        self.address = address;
         clients::wait_for_answer(address)?;
         Ok(start.elapsed())
     }
 
     /// Runs `work`, and samples the broker's resident anonymous memory meanwhile. Returns the peak in MiB.
     pub fn peak_memory_during(&self, work: impl FnOnce() -> Result<()>) -> Result<f64> {
-        let (pid, (done, wait)) = (self.process.launched.pid(), mpsc::channel::<()>());
+        let pid = self.process.launched.pid();
+        let (done, wait) = mpsc::channel::<()>();
         let sampler = std::thread::spawn(move || {
             let mut peak = memory(pid)?.anonymous;
             while wait.recv_timeout(Duration::from_millis(20)) == Err(RecvTimeoutError::Timeout) {

@@ -29,9 +29,11 @@ pub struct Generator {
 
 impl Generator {
     pub fn new(sockets: Vec<std::net::TcpStream>, in_flight: u64, lag_max: u64) -> Result<Self> {
-        let (poll, mut publishers) = (Poll::new()?, Vec::new());
+        let poll = Poll::new()?;
+        let mut publishers = Vec::new();
         for (index, socket) in sockets.into_iter().enumerate() {
-            let (link, topic) = (Link::new(&poll, socket, index)?, format!("devices/{index}/data"));
+            let link = Link::new(&poll, socket, index)?;
+            let topic = format!("devices/{index}/data");
             publishers.push(Publisher { link, topic, sent: 0, acknowledged: 0 });
         }
         let subscribers = Vec::new();
@@ -47,8 +49,10 @@ impl Generator {
 
     /// Publishes for this time. Then waits until every message is acknowledged and has reached every subscriber.
     pub fn run(&mut self, duration: Duration) -> Result<()> {
-        let (mut events, mut buffer) = (Events::with_capacity(1024), vec![0; 64 << 10]);
-        let (end, mut last_progress) = (Instant::now() + duration, Instant::now());
+        let mut events = Events::with_capacity(1024);
+        let mut buffer = vec![0; 64 << 10];
+        let end = Instant::now() + duration;
+        let mut last_progress = Instant::now();
         // The publishers with space in their window, in the order in which they got it.
         let mut ready: std::collections::VecDeque<_> = (0..self.publishers.len()).collect();
         loop {
@@ -79,7 +83,8 @@ impl Generator {
                 return Ok(());
             }
             if now - last_progress > PATIENCE {
-                let (sent, acknowledged) = (self.sent, self.acknowledged);
+                let sent = self.sent;
+                let acknowledged = self.acknowledged;
                 let counts = format!("{sent} sent, {acknowledged} acknowledged, a subscriber lacks {lag}");
                 return Err(format!("no progress for {PATIENCE:?}: {counts}").into());
             }

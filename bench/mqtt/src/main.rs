@@ -68,7 +68,8 @@ fn run(options: &Options) -> Result<()> {
         return Err("give Ottla's binary with --ottla PATH".into());
     }
     system::prepare()?;
-    let (mut comparison, mut alone) = (vec![report::HEADING.to_owned()], vec![scale::HEADING.to_owned()]);
+    let mut comparison = vec![report::HEADING.to_owned()];
+    let mut alone = vec![scale::HEADING.to_owned()];
     let outcome = options.rows.iter().try_for_each(|row| {
         measure(*row, options, &mut comparison)?;
         scale::measure(*row, options, &mut alone)
@@ -80,7 +81,8 @@ fn run(options: &Options) -> Result<()> {
 }
 
 fn measure(row: Row, options: &Options, table: &mut Vec<String>) -> Result<()> {
-    let (letter, mut previous) = (row.letter(), [None; 2]);
+    let letter = row.letter();
+    let mut previous = [None; 2];
     for case in row.cases(options.idle.into()) {
         let mut samples = [Vec::new(), Vec::new()];
         for round in 0..options.rounds {

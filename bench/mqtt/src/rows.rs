@@ -180,9 +180,13 @@ fn traffic(broker: &mut Broker, load: Load, duration: Duration) -> Result<Sample
     let count =
         |generator: &Generator| if counts_deliveries { generator.delivered } else { generator.acknowledged };
     let own_time = || system::cpu_time(std::process::id());
-    let (before, cpu, own, start) = (count(&generator), broker.cpu_time()?, own_time()?, Instant::now());
+    let before = count(&generator);
+    let cpu = broker.cpu_time()?;
+    let own = own_time()?;
+    let start = Instant::now();
     generator.run(duration)?;
-    let (seconds, messages) = (start.elapsed().as_secs_f64(), (count(&generator) - before) as f64);
+    let seconds = start.elapsed().as_secs_f64();
+    let messages = (count(&generator) - before) as f64;
     let sample = Sample {
         value: messages / seconds,
         cpu_micros: (broker.cpu_time()? - cpu).as_secs_f64() * 1e6 / messages,

@@ -33,7 +33,8 @@ pub fn check_interrupt() -> Result<()> {
 
 /// The user and system time of all threads that the process has had.
 pub fn cpu_time(pid: u32) -> io::Result<Duration> {
-    let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
+    let mut clock = 0;
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the pointers are valid during the calls.
     unsafe {
         match libc::clock_getcpuclockid(pid as libc::pid_t, &mut clock) {
@@ -47,7 +48,8 @@ pub fn cpu_time(pid: u32) -> io::Result<Duration> {
 /// Makes the socket skip TIME_WAIT. Otherwise, a few rounds with 10,000 clients would use up the ports.
 pub fn reset_on_close(socket: &impl AsRawFd) -> io::Result<()> {
     let linger = libc::linger { l_onoff: 1, l_linger: 0 };
-    let (value, size) = ((&raw const linger).cast(), size_of_val(&linger) as libc::socklen_t);
+    let value = (&raw const linger).cast();
+    let size = size_of_val(&linger) as libc::socklen_t;
     // SAFETY: the socket is open, and `value` points to `size` bytes.
     check(unsafe { libc::setsockopt(socket.as_raw_fd(), libc::SOL_SOCKET, libc::SO_LINGER, value, size) })
 }

@@ -40,14 +40,16 @@ impl<'a> Packet<'a> {
 
 /// The keep-alive is the longest, so the broker keeps a timer but the client need not ping.
 pub fn connect(client_id: &str, clean: bool) -> Vec<u8> {
-    let (mut out, flags) = (Vec::new(), [u8::from(clean) << 1, 0xff, 0xff]);
+    let mut out = Vec::new();
+    let flags = [u8::from(clean) << 1, 0xff, 0xff];
     packet(&mut out, 0x10, &[b"\0\x04MQTT\x04", &flags, &length(client_id), client_id.as_bytes()]);
     out
 }
 
 /// Asks for a persistent session, and leaves a will with QoS 1.
 pub fn connect_with_will(client_id: &str, will_topic: &str) -> Vec<u8> {
-    let (mut out, fields) = (Vec::new(), [client_id, will_topic, "gone"].map(string).concat());
+    let mut out = Vec::new();
+    let fields = [client_id, will_topic, "gone"].map(string).concat();
     packet(&mut out, 0x10, &[b"\0\x04MQTT\x04\x0c\xff\xff", &fields]);
     out
 }

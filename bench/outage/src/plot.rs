@@ -91,8 +91,12 @@ impl Panel {
     }
 
     fn frame(&self, text: &mut String, title: &str, (gone_at, back_at): (u64, u64)) {
-        let (left, right, zero, top) = (LEFT, WIDTH - RIGHT, self.y_of(0.0), self.y_of(self.top_mib));
-        let (gone, back) = (self.x_of(gone_at as f64), self.x_of(back_at as f64));
+        let left = LEFT;
+        let right = WIDTH - RIGHT;
+        let zero = self.y_of(0.0);
+        let top = self.y_of(self.top_mib);
+        let gone = self.x_of(gone_at as f64);
+        let back = self.x_of(back_at as f64);
         let _ = writeln!(
             text,
             "<text x=\"{left}\" y=\"{:.0}\">Resident memory, MiB: {title}</text>",

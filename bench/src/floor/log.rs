@@ -117,7 +117,8 @@ impl<T> Log<T> {
         let mut commit = mem::replace(&mut self.next, self.spare.pop().unwrap_or_else(Commit::new));
         let len = commit.padded_len();
         commit.memory.bytes()[commit.len..len].fill(0);
-        let (position, bytes) = (self.reserve(len as u64)?, &commit.memory.bytes()[..len]);
+        let position = self.reserve(len as u64)?;
+        let bytes = &commit.memory.bytes()[..len];
         commit.is_durable = len <= self.settings.blocking_bytes_max;
         if commit.is_durable {
             self.file.write_all_at(bytes, position)?;

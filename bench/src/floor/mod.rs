@@ -100,7 +100,9 @@ fn serve(listener: &TcpListener, mut log: Log<Response>) -> io::Result<Infallibl
     epoll::add(&poll, log.completions(), EventData::new_u64(COMPLETIONS), EventFlags::IN | EventFlags::ET)?;
     // An index is never reused, because a closed connection may still have responses in a commit.
     let mut connections: Vec<Option<Connection>> = Vec::new();
-    let (mut events, mut durable, mut output) = (Vec::with_capacity(256), Vec::new(), Vec::new());
+    let mut events = Vec::with_capacity(256);
+    let mut durable = Vec::new();
+    let mut output = Vec::new();
     loop {
         thread::sleep(log.rest_of_gap());
         events.clear();
@@ -190,8 +192,8 @@ mod tests {
         let addr = listener.local_addr().unwrap();
         thread::spawn(move || serve(&listener, log));
         let template = frames::produce("a-topic", &Batch::filled(16 << 10, 100, 0));
-        let (work, interrupted) =
-            (Writes::new(template, 9, 3, Spread::Own { requests: 40 }), AtomicBool::new(false));
+        let work = Writes::new(template, 9, 3, Spread::Own { requests: 40 });
+        let interrupted = AtomicBool::new(false);
         let outcome = Generator::connect(addr, 3, 5, work, &interrupted).unwrap().run(Until::Done);
         let stored = fs::read(dir.join(log::FILE)).unwrap();
         fs::remove_dir_all(dir).unwrap();

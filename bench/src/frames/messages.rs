@@ -123,7 +123,9 @@ pub fn read_produced(response: &[u8]) -> Result<(i32, i16, i64), Malformed> {
 /// Decodes the fields before the messages in a response to [`fetch`].
 pub fn read_fetched(response: &[u8]) -> Result<Fetched, Malformed> {
     let mut r = one_partition(response, 4)?;
-    let (partition, error_code, high_watermark) = (r.i32()?, r.i16()?, r.i64()?);
+    let partition = r.i32()?;
+    let error_code = r.i16()?;
+    let high_watermark = r.i64()?;
     let records_len = r.i32()?.max(0) as usize; // null counts as empty
     Ok(Fetched { partition, error_code, high_watermark, records_len, records_at: r.at })
 }
@@ -143,7 +145,8 @@ pub fn walk(mut bytes: &[u8], mut offset: i64, wrapped: Option<i64>, verify: boo
             break; // the broker truncated the last message at `max_bytes`, or padded the response
         }
         let (message, rest) = bytes.split_at(whole);
-        let (found, last) = (i64::from_be_bytes(field(message, 0)), offset + each - 1);
+        let found = i64::from_be_bytes(field(message, 0));
+        let last = offset + each - 1;
         if found != last {
             return Err(format!("a message has offset {found} where {last} belongs"));
         }

@@ -6,7 +6,9 @@ const VALUE_LEN: usize = 100;
 
 /// A batch with a record for each number and due time. The value starts with the number.
 pub fn batch(records: impl IntoIterator<Item = (i64, i64)>, now_ms: i64) -> Batch {
-    let (mut out, mut count, mut noise) = (Vec::new(), 0, Noise::new());
+    let mut out = Vec::new();
+    let mut count = 0;
+    let mut noise = Noise::new();
     for (number, due_ms) in records {
         let mut body = vec![0, 0]; // attributes, timestamp delta
         put_varint(&mut body, count);

@@ -129,7 +129,8 @@ pub fn read_lag(response: &[u8]) -> Result<(i16, i64), Malformed> {
     r.skip(4)?; // throttle time
     r.expect_array(1)?;
     r.skip_string()?;
-    let (mut code, mut lag) = (NONE, 0_i64);
+    let mut code = NONE;
+    let mut lag = 0_i64;
     for _ in 0..r.array()? {
         r.skip_string()?;
         r.skip(16)?; // topic id

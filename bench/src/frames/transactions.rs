@@ -148,7 +148,8 @@ pub fn verify(mut records: &[u8], mut offset: i64) -> Result<i64, String> {
     for _ in 0..super::verify(records, offset)? {
         let length = i32::from_be_bytes(field(records, BATCH_LENGTH_AT)) as usize;
         let (batch, rest) = records.split_at(BATCH_LENGTH_AT + 4 + length);
-        let (number, flags) = (offset / 2, batch[FLAGS_AT]);
+        let number = offset / 2;
+        let flags = batch[FLAGS_AT];
         let (what, found) = if offset % 2 == 0 {
             ("record", flags == TRANSACTIONAL && batch[number_at(batch)] == number.to_be_bytes())
         } else {
@@ -160,7 +161,8 @@ pub fn verify(mut records: &[u8], mut offset: i64) -> Result<i64, String> {
         if !found {
             return Err(format!("offset {offset} is not the {what} of transaction {number}"));
         }
-        (records, offset) = (rest, offset + 1);
+        records = rest;
+        offset += 1;
     }
     Ok(offset)
 }

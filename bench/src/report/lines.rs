@@ -296,7 +296,8 @@ impl Lines {
 
     /// The line of a figure of the current case. It is added if it is new.
     fn line(&mut self, (what, figure, unit): Shown) -> &mut Line {
-        let (what, figure) = (format!("{}{what}", self.case), format!("{}{figure}", self.prefix));
+        let what = format!("{}{what}", self.case);
+        let figure = format!("{}{figure}", self.prefix);
         let index = self.all.iter().position(|line| line.figure == figure).unwrap_or_else(|| {
             self.all.push(Line { what, figure, unit, required: None, aim: None });
             self.all.len() - 1
@@ -597,7 +598,9 @@ fn scale(t: &mut Lines) {
 }
 
 fn growth(t: &mut Lines) {
-    let (thousands, hundreds, megabytes) = (["1,000", "10,000"], ["500", "5,000"], ["1 MB", "10 MB"]);
+    let thousands = ["1,000", "10,000"];
+    let hundreds = ["500", "5,000"];
+    let megabytes = ["1 MB", "10 MB"];
     for (what, sizes, figure, unit) in [
         ("create topics", thousands, "topics.time_ms", "ms"),
         ("delete topics", thousands, "topics.delete_ms", "ms"),

@@ -66,8 +66,8 @@ fn with_section(page: &str, row: &str, title: &str, body: &str) -> String {
         *old = &section;
     } else {
         sections.push(&section);
-        let (heading, anchor) =
-            (format!("{SECTION}{row}\n"), title.to_lowercase().replace(' ', "-").replace('/', ""));
+        let heading = format!("{SECTION}{row}\n");
+        let anchor = title.to_lowercase().replace(' ', "-").replace('/', "");
         full = full.replace(&heading, &format!("{heading}\nSee also [{title}](#{anchor}).\n"));
     }
     format!("{full}{HEADING}{INTRODUCTION}{SECTION}{}", sections.join(SECTION))

@@ -18,7 +18,9 @@ impl Spread {
     pub fn of(values: impl IntoIterator<Item = f64>) -> Option<Spread> {
         let mut values: Vec<f64> = values.into_iter().filter(|value| value.is_finite()).collect();
         values.sort_by(f64::total_cmp);
-        let (&min, &max, count) = (values.first()?, values.last()?, values.len());
+        let &min = values.first()?;
+        let &max = values.last()?;
+        let count = values.len();
         Some(Spread { median: f64::midpoint(values[(count - 1) / 2], values[count / 2]), min, max, count })
     }
 

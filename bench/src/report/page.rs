@@ -23,7 +23,8 @@ const SUMMARY: &str = "## Summary\n\n";
 /// Replaces the page in the output directory if all rows have their first pass. Otherwise, it adds to the page,
 /// and replaces the summary if its rows are complete.
 pub fn write_page(results: &Results, machine: &Machine, options: &Options) -> Result<()> {
-    let (path, all) = (options.output.join("RESULTS.md"), rows::of_full_run());
+    let path = options.output.join("RESULTS.md");
+    let all = rows::of_full_run();
     let is_complete = missing(results, &all).is_empty();
     let text = match fs::read_to_string(&path) {
         Ok(page) if !is_complete => {

@@ -58,7 +58,8 @@ pub fn summary(results: &Results) -> Option<String> {
 
 /// The throughput of the sustained rows and the bursts, beside the disk's rate.
 pub fn throughput(results: &Results) -> Option<String> {
-    let (mut groups, mut kinds) = (Vec::new(), Vec::new());
+    let mut groups = Vec::new();
+    let mut kinds = Vec::new();
     for (row, what) in [
         ("sustained", "16 KiB, sustained"),
         ("sustained-wide", "16 KiB, 256 partitions"),
@@ -108,7 +109,8 @@ pub fn latency(results: &Results) -> Option<String> {
     };
     let all = kinds.iter().flat_map(|&kind| [curve(kind, "p50"), curve(kind, "p99")].concat());
     let exponents = Vec::from_iter(all.map(|(_, ms)| ms.log10().floor() as i32));
-    let (lowest, highest) = (*exponents.iter().min()?, exponents.iter().max()? + 1);
+    let lowest = *exponents.iter().min()?;
+    let highest = exponents.iter().max()? + 1;
     let y = |ms| logarithmic(ms, (10_f64.powi(lowest), 10_f64.powi(highest)), (BOTTOM, TOP + 18.0));
     let mut svg =
         Svg::new(BOTTOM + 48.0, "Latency at a fixed load. A line ends where its broker is overloaded");

@@ -157,7 +157,8 @@ pub fn table(results: &Results, headlines: &[Headline]) -> String {
 
 /// How many requirements are met, and a table of the others.
 pub fn verdicts(results: &Results) -> String {
-    let (mut met, mut missed) = (0, Vec::new());
+    let mut met = 0;
+    let mut missed = Vec::new();
     for row in rows::ALL.iter().map(|row| row.name) {
         for line in lines(results, row) {
             let Some(verdict) = line.required.map(|required| required.judge(results, row, &line)) else {

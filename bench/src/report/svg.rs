@@ -37,13 +37,16 @@ impl Svg {
 
     /// Text whose middle is at the height of the point. `anchor` is `start`, `middle` or `end`.
     pub fn text(&mut self, (x, y): Point, anchor: &str, text: &str) {
-        let (y, text) = (y + 4.5, escape(text));
+        let y = y + 4.5;
+        let text = escape(text);
         self.0 += &format!("<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\">{text}</text>\n");
     }
 
     /// A horizontal bar between two values of x, whose middle is at `y`.
     pub fn bar(&mut self, (from, to): (f64, f64), y: f64, colour: &str) {
-        let (x, y, width) = (from.min(to), y - 6.0, (to - from).abs().max(1.0));
+        let x = from.min(to);
+        let y = y - 6.0;
+        let width = (to - from).abs().max(1.0);
         self.0 += &format!(
             "<rect x=\"{x:.1}\" y=\"{y:.1}\" width=\"{width:.1}\" height=\"12\" fill=\"{colour}\"/>\n"
         );

@@ -118,7 +118,8 @@ pub fn sorting(context: &Context, kind: Kind) -> Result<Figures> {
             Ok(left)
         };
         compare(context, broker, figures, begin, |broker, mut left| {
-            let (mut sorted, end) = (0, Instant::now() + context.fixed_round());
+            let mut sorted = 0;
+            let end = Instant::now() + context.fixed_round();
             while left > 0 && Instant::now() < end {
                 // The load can add unsorted records, so only the drops count.
                 sorted += mem::replace(&mut left, poll(broker)?).saturating_sub(left);
@@ -225,7 +226,8 @@ impl Segments {
     /// Returns whether a file was renamed, removed or freed since the last call.
     fn update(&mut self) -> Result<bool> {
         let mut buffer = [MaybeUninit::uninit(); 1024];
-        let (mut reader, mut has_changed) = (inotify::Reader::new(&self.events, &mut buffer), false);
+        let mut reader = inotify::Reader::new(&self.events, &mut buffer);
+        let mut has_changed = false;
         loop {
             match reader.next() {
                 Ok(event) => self.left -= usize::from(event.events().contains(ReadFlags::DELETE_SELF)),

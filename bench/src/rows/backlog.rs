@@ -49,7 +49,9 @@ fn run(context: &Context, kind: Kind, bytes: u64, partitions: i32, writer: Write
         context.settle()?;
         let records = bytes / VALUE_BYTES;
         let bytes_read = || process::bytes_read(&broker.pid().to_string()).doing("count the broker's reads");
-        let (read_before, cpu_before, started) = (bytes_read()?, broker.cpu()?, Instant::now());
+        let read_before = bytes_read()?;
+        let cpu_before = broker.cpu()?;
+        let started = Instant::now();
         match writer {
             Writer::FranzGo(rate) => {
                 let load = format!("fill:{records}:{rate}");

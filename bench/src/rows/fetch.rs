@@ -185,7 +185,8 @@ impl Work for Reads {
 
     fn check(&mut self, connection: usize, _sequence: u64, seen: &[u8]) -> std::result::Result<u64, String> {
         let position = &mut self.positions[connection][0];
-        let (partition, offset) = (position.partition, position.offset);
+        let partition = position.partition;
+        let offset = position.offset;
         let wrong = |what: String| format!("fetch of partition {partition} at offset {offset}: {what}");
         let fetched = frames::read_fetched(seen).map_err(|error| wrong(error.to_string()))?;
         if fetched.error_code != frames::NONE {

@@ -196,7 +196,8 @@ impl Reading {
         let disk =
             context.device.as_ref().map(Device::counters).transpose().doing("read the disk's counters")?;
         let machine_cpu = process::machine_cpu().doing("read the machine's CPU time")?;
-        let (broker_cpu, threads) = (broker.cpu()?, broker.threads()?);
+        let broker_cpu = broker.cpu()?;
+        let threads = broker.threads()?;
         Ok(Reading {
             broker_cpu,
             own_cpu: process::own_cpu(),

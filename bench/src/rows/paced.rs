@@ -67,7 +67,8 @@ pub struct Phase {
 impl Phase {
     /// The time in which `work` runs, and its result.
     pub fn of<T>(context: &Context, broker: &Broker, work: impl FnOnce() -> Result<T>) -> Result<(Phase, T)> {
-        let (before, start) = (Reading::take(context, broker)?, Instant::now());
+        let before = Reading::take(context, broker)?;
+        let start = Instant::now();
         let result = work()?;
         Ok((
             Phase { time: start..Instant::now(), used: Reading::take(context, broker)?.since(before) },
@@ -99,13 +100,16 @@ impl Samples {
         if self.overloaded {
             return Err(format!("the broker fell {:?} behind the load", self.load.backlog_max).into());
         }
-        let (mut latency, mut lateness, mut end) = (latencies(), latencies(), phase.time.end);
+        let mut latency = latencies();
+        let mut lateness = latencies();
+        let mut end = phase.time.end;
         for &[due, sent, answered] in self.times.iter().filter(|[due, ..]| phase.time.contains(due)) {
             latency.saturating_record((answered - due).as_nanos() as u64);
             lateness.saturating_record((sent - due).as_nanos() as u64);
             end = end.max(answered);
         }
-        let (requests, elapsed) = (latency.len(), end - phase.time.start);
+        let requests = latency.len();
+        let elapsed = end - phase.time.start;
         if requests == 0 {
             return Err("no request was due during the measurement".into());
         }
@@ -160,7 +164,9 @@ fn send(
     rustix::thread::set_current_timer_slack(NonZeroU64::new(1)).doing("make timers exact")?;
     let mut calls = Calls::connect(broker.addr(), CONNECTIONS, &context.interrupted)?;
     let template = frames::produce(&topic.name, &load.batch(context));
-    let (mut frame, mut schedule, mut times) = (template.frame(), Schedule::new(load), Vec::new());
+    let mut frame = template.frame();
+    let mut schedule = Schedule::new(load);
+    let mut times = Vec::new();
     let started = Instant::now();
     let mut deadline = started + PATIENCE;
     while !schedule.is_done() {

@@ -90,7 +90,8 @@ fn loaded(context: &Context, broker: &mut Broker, figures: &mut Figures) -> Resu
         let round = produce::send(context, broker, &busy, &case);
         (round, slow.join().unwrap_or_else(|panic| resume_unwind(panic)))
     });
-    let ((outcome, used), slow) = (round?, slow?);
+    let (outcome, used) = round?;
+    let slow = slow?;
     figures.set_round("busy.", &outcome, &used);
     figures.set("slow.p99_ms", slow.value_at_quantile(0.99) as f64 / 1e6);
     figures.set("slow.max_ms", slow.max() as f64 / 1e6);

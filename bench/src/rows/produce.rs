@@ -321,16 +321,19 @@ pub fn round(context: &Context, broker: &Broker, topic: &Topic, case: &Case) -> 
     if !case.synced {
         return send(context, broker, topic, case);
     }
-    let (before, started) = (Reading::take(context, broker)?, Instant::now());
+    let before = Reading::take(context, broker)?;
+    let started = Instant::now();
     let (mut outcome, _) = send(context, broker, topic, case)?;
-    let (sync_started, cpu_before) = (Instant::now(), process::own_cpu());
+    let sync_started = Instant::now();
+    let cpu_before = process::own_cpu();
     context.settle()?;
     let sync_cpu = process::own_cpu() - cpu_before;
     outcome.elapsed = started.elapsed();
     let final_sync = Some(sync_started.elapsed());
     let used = Reading::take(context, broker)?.since(before);
     // The sync does work that the broker has left.
-    let (broker_cpu, own_cpu) = (used.broker_cpu + sync_cpu, used.own_cpu - sync_cpu);
+    let broker_cpu = used.broker_cpu + sync_cpu;
+    let own_cpu = used.own_cpu - sync_cpu;
     Ok((outcome, Used { broker_cpu, own_cpu, final_sync, ..used }))
 }
 
@@ -338,7 +341,8 @@ pub fn round(context: &Context, broker: &Broker, topic: &Topic, case: &Case) -> 
 pub fn send(context: &Context, broker: &Broker, topic: &Topic, case: &Case) -> Result<(Outcome, Used)> {
     let template = frames::produce(&topic.name, &case.batch);
     let work = Writes::new(template, case.partitions as u64, case.connections as u64, Spread::Rotating);
-    let (connections, in_flight) = (case.connections, case.in_flight);
+    let connections = case.connections;
+    let in_flight = case.in_flight;
     load(context, broker, connections, in_flight, work, Until::Elapsed(case.measured))
 }
 

@@ -40,7 +40,8 @@ pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     context.with_broker(kind, |broker| {
         create_topic(context, broker, &Topic::new(TARGET, 1))?;
         create_topic(context, broker, &Topic { schedule_target: Some(TARGET), ..Topic::new(SOURCE, 1) })?;
-        let (mut clients, mut figures) = (Clients::connect(context, broker)?, Figures::default());
+        let mut clients = Clients::connect(context, broker)?;
+        let mut figures = Figures::default();
         for time in context.rounds(broker, false) {
             let mark = context.sleeper.mark()?;
             figures.set_latencies("few.", clients.measure(time)?);
@@ -123,7 +124,8 @@ impl<'a> Clients<'a> {
     }
 
     fn schedule(&mut self, delay_ms: i64) -> Result<()> {
-        let (number, due_ms) = (self.next_number, self.context.now_ms() + delay_ms);
+        let number = self.next_number;
+        let due_ms = self.context.now_ms() + delay_ms;
         self.next_number += 1;
         self.expected.insert(number, UNIX_EPOCH + Duration::from_millis(due_ms as u64));
         self.produce([(number, due_ms)])
@@ -147,7 +149,8 @@ impl<'a> Clients<'a> {
         let deadline = Instant::now() + PATIENCE;
         while self.unacknowledged > in_flight || !self.expected.is_empty() {
             if Instant::now() >= deadline {
-                let (records, requests) = (self.expected.len(), self.unacknowledged);
+                let records = self.expected.len();
+                let requests = self.unacknowledged;
                 return Err(
                     format!("{records} records and {requests} acknowledgements did not arrive").into()
                 );

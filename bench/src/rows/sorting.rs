@@ -44,11 +44,13 @@ pub fn report(context: &Context, broker: &Broker, figures: &mut Figures) -> Resu
 /// Waits until all records are in segments, and returns how long the broker has sorted.
 pub fn finish(context: &Context, broker: &Broker) -> Result<Duration> {
     let started = Instant::now();
-    let (mut left, mut changed) = (0, started);
+    let mut left = 0;
+    let mut changed = started;
     loop {
         let bytes = unsorted_bytes(broker)?.unwrap_or(0);
         if bytes != left {
-            (left, changed) = (bytes, Instant::now());
+            left = bytes;
+            changed = Instant::now();
         } else if left == 0 && changed.elapsed() >= CHECKPOINT {
             return Ok(changed - started);
         } else if changed.elapsed() >= PATIENCE {

@@ -175,7 +175,8 @@ pub fn retry(
         if Instant::now() >= deadline {
             let problem =
                 outcome.err().map_or_else(|| "it answers with errors".to_owned(), |error| error.to_string());
-            let (name, log) = (broker.kind().name(), broker.log_end());
+            let name = broker.kind().name();
+            let log = broker.log_end();
             return Err(format!(
                 "{name} is not up after {} s: {problem}; its log ends:\n{log}",
                 PATIENCE.as_secs()

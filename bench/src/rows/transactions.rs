@@ -77,7 +77,9 @@ fn run(context: &Context, broker: &mut Broker, protocol: Protocol) -> Result<Fig
 fn round(calls: &mut Calls<'_>, producers: &mut [Producer], time: Duration) -> Result<(Outcome, u64)> {
     let started = Instant::now();
     let end = started + time;
-    let (mut latency, mut retries, mut active) = (latencies(), 0, PRODUCERS);
+    let mut latency = latencies();
+    let mut retries = 0;
+    let mut active = PRODUCERS;
     let mut begun = [started; PRODUCERS];
     let mut waiting: VecDeque<_> = (0..PRODUCERS).map(|index| (started, index)).collect();
     while active > 0 {
@@ -121,7 +123,8 @@ fn check_committed(client: &mut Client, topic: &str, partition: i32, committed: 
     let template = frames::fetch_committed(topic, 1 << 20, 10_000);
     let mut frame = template.head.clone();
     template.patch(&mut frame, 0, partition);
-    let (mut offset, end) = (0, 2 * committed as i64);
+    let mut offset = 0;
+    let end = 2 * committed as i64;
     while offset < end {
         template.patch_offset(&mut frame, offset);
         let response = client.call(&frame).doing("fetch")?;

@@ -48,7 +48,8 @@ pub fn cold(context: &Context, kind: Kind) -> Result<Figures> {
 
 /// The row `restart-unsorted`.
 pub fn restart(context: &Context, kind: Kind) -> Result<Figures> {
-    let (mut figures, most) = (Figures::default(), context.options.kill_bytes);
+    let mut figures = Figures::default();
+    let most = context.options.kill_bytes;
     for (size, bytes) in [("usual.", most / 10), ("tenfold.", most)] {
         context.with_broker(kind, |broker| restart_with(context, broker, bytes, size, &mut figures))?;
     }

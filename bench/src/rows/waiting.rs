@@ -67,7 +67,8 @@ pub fn idle(context: &Context, kind: Kind) -> Result<Figures> {
         wake::rounds(context, broker, &alone, "alone.", figures)?;
 
         let mut consumers = IdleConsumers::open(context, broker, &topic)?;
-        let (done, fetches) = (AtomicBool::new(false), AtomicU64::new(0));
+        let done = AtomicBool::new(false);
+        let fetches = AtomicU64::new(0);
         thread::scope(|scope| {
             let measuring = scope.spawn(|| {
                 // The pair's rounds also warm up the broker for the round without the pair.
@@ -90,11 +91,13 @@ fn measure_idle(
     fetches: &AtomicU64,
     figures: &mut Figures,
 ) -> Result<()> {
-    let (before, time) = (Reading::take(context, broker)?, context.round() * 2);
+    let before = Reading::take(context, broker)?;
+    let time = context.round() * 2;
     fetches.store(0, Ordering::Relaxed);
     context.pause(time)?;
     let fetches = fetches.load(Ordering::Relaxed) as f64;
-    let (used, seconds) = (Reading::take(context, broker)?.since(before), time.as_secs_f64());
+    let used = Reading::take(context, broker)?.since(before);
+    let seconds = time.as_secs_f64();
     figures.set("idle.requests_per_s", fetches / seconds);
     figures.set("idle.cpu_percent", used.broker_cpu.as_secs_f64() * 100.0 / seconds);
     figures.set("idle.broker_cpu_us_per_request", used.broker_cpu.as_secs_f64() * 1e6 / fetches);
@@ -131,7 +134,8 @@ impl<'a> IdleConsumers<'a> {
 
     /// Fetches until `done` is set, and counts the responses. The first fetches are evenly spread over one wait.
     fn poll(&mut self, done: &AtomicBool, fetches: &AtomicU64) -> Result<()> {
-        let (mut unstarted, mut due) = (0..IDLE_CONSUMERS, Instant::now());
+        let mut unstarted = 0..IDLE_CONSUMERS;
+        let mut due = Instant::now();
         while !done.load(Ordering::Relaxed) {
             if Instant::now() >= due {
                 unstarted.next().map(|consumer| self.send(consumer, IDLE_WAIT)).transpose()?;

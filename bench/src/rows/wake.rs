@@ -43,7 +43,8 @@ pub fn rounds(
     for time in context.rounds(broker, false) {
         context.settle()?;
         let before = Reading::take(context, broker)?;
-        let (mut acknowledged, mut delivered) = (latencies(), latencies());
+        let mut acknowledged = latencies();
+        let mut delivered = latencies();
         let started = Instant::now();
         while started.elapsed() < time {
             context.check_interrupted()?;
@@ -115,7 +116,8 @@ impl Pair {
         self.write.patch(&mut self.write_head, self.correlation_id, 0);
         let sent = Instant::now();
         self.producer.write_all(&self.write_head).doing("send a record")?;
-        let (mut to_ack, mut to_record) = (None, None);
+        let mut to_ack = None;
+        let mut to_record = None;
         while to_ack.is_none() || to_record.is_none() {
             let (acknowledged, delivered) = self.ready(Duration::from_secs(60))?;
             if !acknowledged && !delivered {

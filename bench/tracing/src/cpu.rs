@@ -134,7 +134,8 @@ fn report(ways: &[Way], rounds: u32) -> bool {
         let first = ways[0].costs[kind].nanoseconds as f64;
         for way in ways {
             let Cost { nanoseconds, allocations } = way.costs[kind];
-            let (each, ratio) = (nanoseconds as f64 / events, nanoseconds as f64 / first);
+            let each = nanoseconds as f64 / events;
+            let ratio = nanoseconds as f64 / first;
             is_good &= ratio <= WANTED;
             println!(
                 "| {event} | {} | {each:.0} | {ratio:.2}x | {:.3} |",

@@ -38,7 +38,9 @@ fn main() -> ExitCode {
 /// Runs the program. Returns `true` if all requirements are met.
 fn run(arguments: Vec<String>) -> Outcome<bool> {
     let mut ottla = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../target/release/ottla");
-    let (mut rounds, mut seconds, mut what) = (300, 600, None);
+    let mut rounds = 300;
+    let mut seconds = 600;
+    let mut what = None;
     let mut rest = arguments.into_iter();
     while let Some(argument) = rest.next() {
         let mut value = || rest.next().ok_or(format!("{argument} needs a value"));

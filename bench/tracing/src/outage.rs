@@ -58,7 +58,8 @@ pub fn run(ottla: &Path, gone: Duration) -> Outcome<bool> {
         is_good &= is_so;
     };
     check(&format!("RSS grows by at most {allowed} MiB: {grown} MiB"), grown <= allowed);
-    let (dropped, lost) = (counters.dropped, counters.lost);
+    let dropped = counters.dropped;
+    let lost = counters.lost;
     check(&format!("no WARN or ERROR was dropped: {dropped}"), dropped.warn + dropped.error == 0);
     check(&format!("no WARN or ERROR was lost: {lost}"), lost.warn + lost.error == 0);
     check("every event has an outcome", counters.waiting == 0);
@@ -92,7 +93,8 @@ fn watch(broker: &mut Broker, gone: Duration, peak: &mut usize, sink: &Sink) -> 
             *peak = (*peak).max(resident()?);
             if began.elapsed().as_millis() % 30_000 < 200 {
                 let counters = sink.counters();
-                let (now, accepted) = (began.elapsed().as_secs(), counters.accepted.total());
+                let now = began.elapsed().as_secs();
+                let accepted = counters.accepted.total();
                 println!(
                     "{now:4} s  RSS {} MiB  accepted {accepted}  delivered {}  fallback {}",
                     resident()? >> 20,

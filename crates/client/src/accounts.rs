@@ -64,7 +64,8 @@ impl Accounts {
 
     /// Whether an account may take more bytes now. `batch` is the largest size of a batch.
     pub(crate) fn may_take(&self, account: Account, bytes: usize, batch: usize) -> bool {
-        let (free, would_hold) = (self.free(), self.held(account).saturating_add(bytes));
+        let free = self.free();
+        let would_hold = self.held(account).saturating_add(bytes);
         let is_only_broker = self.brokers == 1 && matches!(account, Account::Broker(_));
         let may_hold =
             if is_only_broker { free.saturating_sub(bytes).saturating_mul(ONLY_BROKER) } else { free };
@@ -243,7 +244,8 @@ mod tests {
                 let (one, other) = (account(one), account(other));
                 match action {
                     0 | 1 => {
-                        let (held, free) = (accounts.held(one), accounts.free());
+                        let held = accounts.held(one);
+                        let free = accounts.free();
                         let taken = accounts.try_take(one, bytes, 10_000);
                         prop_assert_eq!(accounts.held(one), held + if taken { bytes } else { 0 });
                         prop_assert!(!taken || held + bytes <= free.max(10_000) && accounts.could_take(bytes, 10_000));

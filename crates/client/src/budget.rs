@@ -89,7 +89,8 @@ impl Ready {
 impl Budget {
     /// A budget of `total` bytes.
     pub(crate) fn new(total: usize) -> Self {
-        let (accounts, waiting) = (Accounts::new(total), BTreeMap::new());
+        let accounts = Accounts::new(total);
+        let waiting = BTreeMap::new();
         let parts = Parts {
             producers: 0,
             consumers: 0,

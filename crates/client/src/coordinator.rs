@@ -231,7 +231,8 @@ impl Coordinator {
         attempt: impl Fn() -> F,
     ) -> Result<T, Error> {
         let runtime = &self.kafka.running()?.runtime;
-        let (incarnation, mut last) = (self.incarnation(), None);
+        let incarnation = self.incarnation();
+        let mut last = None;
         let attempts = async {
             let mut failures = 0;
             loop {

@@ -200,7 +200,8 @@ impl Error {
     /// Sets the topic and the partition. The text stays the same.
     pub(crate) fn about(mut self, topic: &Arc<str>, partition: Option<i32>) -> Self {
         let inner = Arc::make_mut(&mut self.inner);
-        (inner.topic, inner.partition) = (Some(topic.clone()), partition);
+        inner.topic = Some(topic.clone());
+        inner.partition = partition;
         self
     }
 
@@ -373,7 +374,8 @@ mod tests {
         assert_eq!(connecting.written(), None);
         let record = connecting.of_record(Written::No, "the record for orders-3 was not sent");
         assert_eq!((record.kind(), record.written()), (ErrorKind::Timeout, Some(Written::No)));
-        let (text, cause) = (record.to_string(), record.source().unwrap());
+        let text = record.to_string();
+        let cause = record.source().unwrap();
         assert!(
             text.starts_with("the record for orders-3 was not sent: no broker answered within 5 s: "),
             "{text}"

@@ -493,7 +493,9 @@ impl KafkaBuilder {
         connector.given_broker = config.checks_cluster_id.then(|| GivenBroker::new(seeds.clone()));
         let connector = Arc::new(connector);
         let budget = Arc::new(Budget::new(config.memory_budget));
-        let (config, counters, running) = (Arc::new(config), Arc::default(), OnceLock::new());
+        let config = Arc::new(config);
+        let counters = Arc::default();
+        let running = OnceLock::new();
         let shared =
             SharedClient { config, producer, consumer, budget, counters, seeds, connector, runtime, running };
         Ok(Kafka { shared: Arc::new(shared), bound: None })

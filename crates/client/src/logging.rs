@@ -56,7 +56,8 @@ mod tests {
 
     #[test]
     fn messages_are_logged_at_most_once_a_minute() {
-        let (mut seldom, mut said) = (OncePerMinute::default(), 0);
+        let mut seldom = OncePerMinute::default();
+        let mut said = 0;
         let began = Instant::now();
         for second in 0..150 {
             seldom.say(began + Duration::from_secs(second), || said += 1);
@@ -65,7 +66,9 @@ mod tests {
     }
     #[test]
     fn a_recovery_is_logged_only_if_the_failure_was() {
-        let (mut trouble, mut fails, mut over) = (FailureLog::default(), 0, 0);
+        let mut trouble = FailureLog::default();
+        let mut fails = 0;
+        let mut over = 0;
         let began = Instant::now();
         for second in 0..150 {
             let now = began + Duration::from_secs(second);

@@ -133,7 +133,8 @@ fn configurations_are_changed_setting_by_setting() {
     for version in KafkaVersion::ALL.into_iter().filter(|version| *version >= KafkaVersion::V2_4) {
         let cluster = Cluster::builder().nodes(2).version(version).start();
         cluster.create_topic_with("orders", 1, &[("retention.ms", "5"), ("segment.ms", "7")]);
-        let (admin, orders) = (admin(&cluster), ConfigResource::topic("orders"));
+        let admin = admin(&cluster);
+        let orders = ConfigResource::topic("orders");
         let changes = ConfigChanges::of(orders.clone())
             .set("max.message.bytes", "1000")
             .delete("segment.ms")
@@ -160,7 +161,8 @@ fn configurations_are_changed_setting_by_setting() {
 #[test]
 fn brokers_change_their_own_configurations() {
     let cluster = Cluster::builder().nodes(3).topic("orders", 1).start();
-    let (admin, threads) = (admin(&cluster), "num.io.threads");
+    let admin = admin(&cluster);
+    let threads = "num.io.threads";
     let set = |resource, value: &str| ConfigChanges::of(resource).set(threads, value);
     let changes = [
         set(ConfigResource::Broker(3), "12"),
@@ -196,7 +198,8 @@ fn brokers_change_their_own_configurations() {
 #[test]
 fn changes_are_retried_if_the_response_is_lost() {
     let cluster = Cluster::builder().nodes(2).topic("orders", 1).start();
-    let (admin, orders) = (admin(&cluster), ConfigResource::topic("orders"));
+    let admin = admin(&cluster);
+    let orders = ConfigResource::topic("orders");
     for action in [
         Action::LoseRequest,
         Action::LoseAnswer,
@@ -214,7 +217,8 @@ fn changes_are_retried_if_the_response_is_lost() {
 fn brokers_that_can_only_replace_whole_configurations_are_not_used() {
     let cluster = Cluster::builder().version(KafkaVersion::V2_1).start();
     cluster.create_topic_with("orders", 1, &[("retention.ms", "5"), ("segment.ms", "7")]);
-    let (admin, orders) = (admin(&cluster), ConfigResource::topic("orders"));
+    let admin = admin(&cluster);
+    let orders = ConfigResource::topic("orders");
     let error = alter(&admin, ConfigChanges::of(orders.clone()).set("retention.ms", "6")).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::UnsupportedVersion);
     let text = error.to_string();
@@ -389,7 +393,8 @@ fn ottla_describes_its_topics_and_settings() {
 fn the_offsets_of_many_groups_take_few_requests_if_the_brokers_allow_it() {
     for version in KafkaVersion::ALL {
         let cluster = Cluster::builder().nodes(3).version(version).topic("orders", 1).start();
-        let (admin, ids) = (admin(&cluster), Vec::from_iter((0..90).map(|it| format!("job-{it}"))));
+        let admin = admin(&cluster);
+        let ids = Vec::from_iter((0..90).map(|it| format!("job-{it}")));
         for (id, offset) in ids.iter().zip(0..) {
             cluster.move_coordinator(id, 1 + offset as i32 % 3);
             block_on(admin.alter_group_offsets(id, [("orders", 0, offset)])).unwrap();

@@ -152,7 +152,8 @@ fn many_threads_share_a_producer() {
     let topic = connected.topic(4);
     let producer = connected.kafka.producer().build().unwrap();
     let send = |thread: i32| {
-        let (producer, topic) = (producer.clone(), topic.clone());
+        let producer = producer.clone();
+        let topic = topic.clone();
         thread::spawn(move || {
             for number in 0..500 {
                 let record =

@@ -19,7 +19,8 @@ fn a_client_follows_its_bootstrap_address_unless_it_must_stay() {
     let cluster = Cluster::builder().nodes(3).start();
     let client =
         |stays| Kafka::builder([cluster.address(1).to_string()]).check_cluster_id(stays).build().unwrap();
-    let (follower, stayer) = (client(false), client(true));
+    let follower = client(false);
+    let stayer = client(true);
     create(&follower, "a").unwrap();
     create(&stayer, "b").unwrap();
     cluster.replace();

@@ -77,7 +77,8 @@ fn the_error_for_a_batch_larger_than_the_budget_names_the_setting() {
     }
     let mut consumer = small(&cluster).build().unwrap();
     consumer.assign([("orders", 0, StartAt::Earliest), ("orders", 1, StartAt::Earliest)]);
-    let (mut read, mut errors) = (Vec::new(), Vec::new());
+    let mut read = Vec::new();
+    let mut errors = Vec::new();
     while read.len() < 4 || errors.is_empty() {
         match block_on(consumer.recv()) {
             Ok(record) => read.push(size(&record)),
@@ -110,7 +111,9 @@ fn decompressed_data_fits_the_budget_or_is_an_error() {
         }
         let mut consumer = small(&cluster).build().unwrap();
         consumer.assign([("orders", 0, StartAt::Earliest), ("orders", 1, StartAt::Earliest)]);
-        let (mut read, mut others, mut errors) = (Vec::new(), 0, Vec::new());
+        let mut read = Vec::new();
+        let mut others = 0;
+        let mut errors = Vec::new();
         while others < 40 || errors.is_empty() {
             match block_on(consumer.recv()) {
                 Ok(record) if record.partition() == 0 => read.push(size(&record)),
@@ -152,7 +155,8 @@ fn kept_records_stop_fetching_but_copies_do_not() {
     while let Ok(record) = all_kept.recv_timeout(Duration::from_millis(300)) {
         records.push_back(record);
     }
-    let (held, fetches) = (records.len(), cluster.counts().requests_of(ApiKey::FETCH));
+    let held = records.len();
+    let fetches = cluster.counts().requests_of(ApiKey::FETCH);
     assert!(held < 110, "{held} records of 10 kB in a budget of 1 MiB");
     // Copies do not count against the budget.
     let mut owned: Vec<Record> = records.into_iter().map(Record::into_owned).collect();

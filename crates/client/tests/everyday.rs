@@ -36,7 +36,8 @@ fn any_string_names_a_topic() {
     fn generic(topic: impl Into<Arc<str>>) -> Record {
         Record::new(topic)
     }
-    let (string, shared) = (String::from("orders"), Arc::<str>::from("orders"));
+    let string = String::from("orders");
+    let shared = Arc::<str>::from("orders");
     assert!(Arc::ptr_eq(&Record::new(&shared).topic, &shared));
     let records = [
         Record::new(&string),
@@ -182,7 +183,8 @@ fn blocking_calls_work_inside_and_outside_of_a_runtime() {
     for (mut builder, name) in
         [(Builder::new_current_thread(), "current"), (Builder::new_multi_thread(), "multi")]
     {
-        let (runtime, address) = (builder.build().unwrap(), broker.address().to_string());
+        let runtime = builder.build().unwrap();
+        let address = broker.address().to_string();
         runtime.block_on(runtime.spawn(async move { program(address, name) })).unwrap().unwrap();
     }
 }

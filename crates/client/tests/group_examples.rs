@@ -73,7 +73,8 @@ fn wait_for_commit(kafka: &Kafka, offset: i64) {
 fn the_group_consumer_starts_at_the_end_and_commits_its_marks() {
     let (_broker, address, kafka) = start(1);
     produce(&kafka, 0, "old", 3);
-    let ((stop, stopped), (print, lines)) = (oneshot::channel::<()>(), mpsc::channel());
+    let (stop, stopped) = oneshot::channel::<()>();
+    let (print, lines) = mpsc::channel();
     let print = move |line| print.send(line).unwrap();
     let program = thread::spawn(move || {
         block_on(group_consumer::consume(&address, "billing", "orders", stopped, print))

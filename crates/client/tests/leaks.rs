@@ -68,7 +68,8 @@ fn clients_that_never_reached_a_broker_leak_nothing() {
         (0..4).for_each(make);
         settle((threads, usize::MAX));
         let before = open();
-        let (mut heap_before, mut resident_before) = (0, 0);
+        let mut heap_before = 0;
+        let mut resident_before = 0;
         for number in 0..clients {
             make(number);
             // Clients are closed in groups of a realistic size.
@@ -76,7 +77,8 @@ fn clients_that_never_reached_a_broker_leak_nothing() {
                 settle(before);
             }
             if number + 1 == FIRST {
-                (heap_before, resident_before) = (heap_bytes(), resident_kib());
+                heap_before = heap_bytes();
+                resident_before = resident_kib();
             }
         }
         settle(before);

@@ -193,7 +193,8 @@ async fn a_topic_that_takes_no_records_is_logged_once() {
     // While there is only one subscriber, a thread without any can disable a message for all threads.
     let _second = Dispatch::new(Warnings::default());
     for code in [ErrorCode::NOT_ENOUGH_REPLICAS, ErrorCode::TOPIC_AUTHORIZATION_FAILED] {
-        let (cluster, warnings) = (one_broker(), Warnings::default());
+        let cluster = one_broker();
+        let warnings = Warnings::default();
         let _default = tracing::subscriber::set_default(warnings.clone());
         let fault = cluster.on_request(Filter::api(ApiKey::PRODUCE).topic("weak"), Action::Fail(code));
         let kafka = client(&cluster).on_current_runtime().build().unwrap();
@@ -303,7 +304,8 @@ async fn a_new_cluster_fences_a_transactional_producer() {
 
 #[test]
 fn a_record_copies_borrowed_bytes() {
-    let (text, bytes) = (String::from("shop 7"), Vec::from(*b"one tea"));
+    let text = String::from("shop 7");
+    let bytes = Vec::from(*b"one tea");
     let borrowed = Record::new("orders").key_from(&text[5..]).value_from(&bytes).header_from("from", &text);
     drop((text, bytes));
     assert_eq!(borrowed, Record::new("orders").key("7").value("one tea").header("from", "shop 7"));

@@ -117,7 +117,8 @@ async fn a_renewal_keeps_a_lock_and_an_expired_lock_fails_only_its_own_record() 
     let kafka = prepare(client(&broker), 1, &[("share.record.lock.duration.ms", "2000")]).await;
     produce(&kafka, 0, 0..3).await;
     let mut consumer = member(&kafka, 3);
-    let (mut renewed, expired) = (expect(&mut consumer, 0, 1).await, expect(&mut consumer, 1, 1).await);
+    let mut renewed = expect(&mut consumer, 0, 1).await;
+    let expired = expect(&mut consumer, 1, 1).await;
     for _ in 0..11 {
         renewed.renew();
         assert_eq!(commit(&mut consumer).await, [(0, Ok(()))]);
@@ -153,8 +154,10 @@ async fn a_limited_member_fetches_only_as_many_records_as_it_has_finished() {
     let kafka = prepare(client(&broker), 1, &[]).await;
     produce(&kafka, 0, 0..5).await;
     let builder = kafka.consumer().group_id("workers").max_unfinished_records(2);
-    let (mut limited, mut other) = (builder.subscribe_shared(["jobs"]).unwrap(), member(&kafka, 1));
-    let (slow, quick) = (expect(&mut limited, 0, 1).await, expect(&mut limited, 1, 1).await);
+    let mut limited = builder.subscribe_shared(["jobs"]).unwrap();
+    let mut other = member(&kafka, 1);
+    let slow = expect(&mut limited, 0, 1).await;
+    let quick = expect(&mut limited, 1, 1).await;
     assert!(timeout(Duration::from_millis(100), limited.recv()).await.is_err());
     expect(&mut other, 2, 1).await.accept();
     quick.accept();
@@ -205,7 +208,8 @@ async fn an_accept_does_not_reach_a_new_cluster() {
 
 #[tokio::test]
 async fn after_a_restart_only_records_without_a_confirmed_accept_return() {
-    let (dir, proxy) = (tempfile::tempdir().unwrap(), Proxy::to((Ipv4Addr::LOCALHOST, 0).into()));
+    let dir = tempfile::tempdir().unwrap();
+    let proxy = Proxy::to((Ipv4Addr::LOCALHOST, 0).into());
     let start = || {
         let setup = Setup { advertise: Some(("127.0.0.1", proxy.address().port())), ..Setup::default() };
         let broker = TestBroker::in_directory_with(dir.path(), &setup);

@@ -167,12 +167,14 @@ mod tests {
     }
 
     async fn serve(socket: UdpSocket, server: Server, ip: Ipv4Addr) {
-        let (mut message, mut seen) = ([0; 512], Vec::new());
+        let mut message = [0; 512];
+        let mut seen = Vec::new();
         loop {
             let (length, from) = socket.recv_from(&mut message).await.unwrap();
             let mut reply = Packet::parse(&message[..length]).unwrap().into_reply();
             let name = reply.questions[0].qname.clone();
-            let (text, wants_v4) = (name.to_string(), reply.questions[0].qtype == TYPE::A.into());
+            let text = name.to_string();
+            let wants_v4 = reply.questions[0].qtype == TYPE::A.into();
             let is_repeated = seen.contains(&from);
             seen.push(from);
             *reply.rcode_mut() = match server {

@@ -117,7 +117,8 @@ impl Names {
             return Ok((lookup.clone(), name.last.clone()));
         }
         let (tell, lookup) = watch::channel(None);
-        let (shared, host) = (self.known.clone(), host.to_owned());
+        let shared = self.known.clone();
+        let host = host.to_owned();
         let resolver = self.resolver.unwrap_or(|host| (host, 0).to_socket_addrs().map(Vec::from_iter));
         // A runtime would wait for its own blocking threads when it ends.
         thread::Builder::new().name("ottla-lookup".into()).spawn(move || {
@@ -193,7 +194,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn dead_name_servers_cost_a_second_and_a_denied_name_has_no_address() {
         let ip = |number| IpAddr::from([192, 0, 2, number]);
-        let (system, servers, last) = (Some(1), Some(2), Some(3));
+        let system = Some(1);
+        let servers = Some(2);
+        let last = Some(3);
         let found = || Verdict::Found(vec![ip(2)]);
         for (system_ms, from_system, servers_ms, verdict, known, expected) in [
             (400, system, 0, found(), last, (system, 400)),

@@ -84,7 +84,8 @@ fn outcome(message: &[u8], query: &Packet<'_>) -> Option<io::Result<Answer>> {
     if !matches!(packet.rcode(), RCODE::NoError | RCODE::NameError) {
         return Some(Err(io::Error::other("the name server reports a failure")));
     }
-    let (told, asked) = (packet.questions.first()?, query.questions.first()?);
+    let told = packet.questions.first()?;
+    let asked = query.questions.first()?;
     if told.qtype != asked.qtype || !told.qname.to_string().eq_ignore_ascii_case(&asked.qname.to_string()) {
         return None;
     }
@@ -158,7 +159,8 @@ mod tests {
 
     #[test]
     fn damaged_and_foreign_answers_are_ignored() {
-        let (query, whole) = (query(), answer("kafka.shop_default"));
+        let query = query();
+        let whole = answer("kafka.shop_default");
         let read = outcome(&whole, &query).unwrap().unwrap();
         assert_eq!((read.addresses, read.names), (vec![IP.into()], vec!["kafka.shop_default".into()]));
         assert_eq!(names_in(&answer("two words")), Some(Vec::new()));

@@ -21,7 +21,8 @@ async fn main() -> Outcome {
     });
     let mut tasks = JoinSet::new();
     if env::var("ACTION")? == "produce" {
-        let (count, producers) = (number("COUNT")?, number("PRODUCERS")?);
+        let count = number("COUNT")?;
+        let producers = number("PRODUCERS")?;
         for index in 0..producers {
             let numbers = index * count / producers..(index + 1) * count / producers;
             tasks.spawn(produce(connect().await?, load.clone(), numbers));

@@ -72,7 +72,8 @@ fn choose<'a>(rows: &'a [TopicRow], names: &[String]) -> Result<Vec<&'a TopicRow
     let partner = |row: &TopicRow, setting: &str, back: &str| {
         live.get(row.settings.get(setting)?).copied().filter(|it| it.settings.get(back) == Some(&row.name))
     };
-    let (mut chosen, mut seen) = (Vec::new(), HashSet::new());
+    let mut chosen = Vec::new();
+    let mut seen = HashSet::new();
     for name in names {
         let topic = *live.get(name).ok_or_else(|| DeletionError::Unknown(name.clone()))?;
         if is_internal(name) {

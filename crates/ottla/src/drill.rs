@@ -61,8 +61,9 @@ async fn execute(args: &DrillArgs) -> Result<bool, DrillError> {
 
     // The age counts from now, because the broker goes on adding restore points while the drill reads.
     let began = SystemClock::new().wall();
-    let (place, reader, target) =
-        (directory.clone(), bucket.clone(), args.at.map_or(Target::Newest, Target::At));
+    let place = directory.clone();
+    let reader = bucket.clone();
+    let target = args.at.map_or(Target::Newest, Target::At);
     let mut starting = spawn_blocking(move || {
         let options = RestoreOptions { target, warn: Some(terminal::note), ..Default::default() };
         let faults = Arc::new(|fault: &str| terminal::note(&format!("problem: {fault}")));
@@ -106,7 +107,8 @@ fn report(url: &str, server: &DrillServer, age_ms: i64, groups: Table, format: F
         row![&it.name, it.partitions, it.records as usize, it.newest.map(show_time), it.is_complete]
     });
     let table = Table::of(&["topic", "partitions", "records", "newest_record", "complete"], rows);
-    let (time, records) = (show_time(restored.time), topics.iter().map(|it| it.records).sum::<u64>());
+    let time = show_time(restored.time);
+    let records = topics.iter().map(|it| it.records).sum::<u64>();
     if format != Format::Table {
         let columns =
             &["backup", "restore_point", "age_ms", "newer_data", "records", "problems", "topics", "groups"];

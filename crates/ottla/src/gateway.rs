@@ -83,7 +83,8 @@ pub fn run(args: &Single<Flags>) -> ExitCode {
 /// Prints a failure as the other commands do, but on a thread that may stall without holding up the exit.
 fn report(failure: Failure) -> Exit {
     STDERR.flush(output::PATIENCE);
-    let (exit, (printing, printed)) = (failure.exit, mpsc::channel());
+    let exit = failure.exit;
+    let (printing, printed) = mpsc::channel();
     let _ = thread::Builder::new().spawn(move || printing.send(failure.report()));
     printed.recv_timeout(output::EXIT_PATIENCE).unwrap_or(exit)
 }
@@ -104,7 +105,8 @@ async fn serve(args: &Single<Flags>) -> Result<(), Failure> {
 }
 
 fn configure(Single { flags, options }: &Single<Flags>) -> Result<Config, Failure> {
-    let (context, settings) = (Context::without_own_broker(options)?, flags.settings()?);
+    let context = Context::without_own_broker(options)?;
+    let settings = flags.settings()?;
     let logs_in =
         context.property("security.protocol").is_some_and(|it| it.to_uppercase().starts_with("SASL"));
     let links = context.config(&[("client.id", "ottla-gateway")], &[]).and_then(|it| Ok(Links::new(&it)?));
@@ -151,7 +153,8 @@ async fn warn_of_expiry(tls: Arc<Tls>) {
         if let Some(certificate) =
             tls.certificate().filter(|it| ottla_health::certificate::judge(it.expiry_seconds, now).is_some())
         {
-            let (subject, expires) = (certificate.subject, Expiry(certificate.expiry_seconds).describe(now));
+            let subject = certificate.subject;
+            let expires = Expiry(certificate.expiry_seconds).describe(now);
             // No condition: a gateway has only its log.
             tracing::warn!("the certificate {subject} {expires}: replace the file of ssl.keystore.location");
         }

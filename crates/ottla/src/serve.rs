@@ -64,7 +64,8 @@ async fn run(config: Config, log_levels: Arc<dyn LogLevels>, hooks: Hooks<'_>) -
     OptionalCall::try_all();
     service::reload_at_hangup().map_err(Error::System)?;
     // A signal may follow the first answer at once. Until then, it ends the process, so that a long recovery can be interrupted.
-    let ((registered, signals), runtime) = (oneshot::channel(), Handle::current());
+    let (registered, signals) = oneshot::channel();
+    let runtime = Handle::current();
     let register = move || {
         before_serving();
         let _inside = runtime.enter();
@@ -86,8 +87,8 @@ async fn run(config: Config, log_levels: Arc<dyn LogLevels>, hooks: Hooks<'_>) -
         Server::start(config, parts).await?
     };
     let [terminate, interrupt] = signals.await.expect("a server that has started has registered the signals");
-    let (mut terminate, mut interrupt) =
-        (terminate.map_err(Error::System)?, interrupt.map_err(Error::System)?);
+    let mut terminate = terminate.map_err(Error::System)?;
+    let mut interrupt = interrupt.map_err(Error::System)?;
     ottla_engine::headroom(server.broker().env()).trim_with(glibc::trim_heaps);
     log::report_dropped_lines(server.broker());
     start_output::print(server.description(), server.broker());

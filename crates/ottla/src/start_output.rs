@@ -168,13 +168,15 @@ pub fn print(server: &Description, broker: &Broker) {
     }
     let device = mqtt.iter().find(|it| !it.has_tls && !broker.security().checks_permissions());
     if let Some((device, (kafka, _))) = device.zip(open).filter(|_| config.mqtt.declared.is_empty()) {
-        let (device, kafka) = (dialled(device.address), dialled(*kafka).to_string());
+        let device = dialled(device.address);
+        let kafka = dialled(*kafka).to_string();
         say!(
             "  to try it    mosquitto_pub -h {} -p {} -t sensors/7/heat -m 21.5",
             device.ip(),
             device.port()
         );
-        let (topic, kafka) = (&config.settings.mqtt.topic, quoted(&kafka));
+        let topic = &config.settings.mqtt.topic;
+        let kafka = quoted(&kafka);
         say!(r"               ottla consume {topic} --until end -f '%k %s\n' -b {kafka}");
     }
     if config.image.as_ref().is_some_and(|image| image.replaces_kafka) {
@@ -199,7 +201,8 @@ fn warnings(server: &Description, broker: &Broker) -> impl Iterator<Item = &'sta
     let is_open = public().any(|secured| !secured.authenticates);
     let is_readable = |it: &SaslMechanism| matches!(it, SaslMechanism::Plain | SaslMechanism::OAuthBearer);
     let mut mechanisms = listeners.iter().flat_map(|(_, secured)| &secured.security.mechanisms);
-    let (checks, settings) = (broker.security().checks_permissions(), broker.settings());
+    let checks = broker.security().checks_permissions();
+    let settings = broker.settings();
     let all = [
         (
             !checks && !broker.security().users().is_empty(),

@@ -129,7 +129,8 @@ fn warn_of_space(target: &Path, bytes: u64, data: Option<&Path>) {
 
 /// Prints a warning or a refusal if a copy of a data directory would make its own broker delete records.
 fn may_copy(data: &Path, target: &Path) -> bool {
-    let (own, bytes) = (beside(data, target), progress::total_bytes(&[data]));
+    let own = beside(data, target);
+    let bytes = progress::total_bytes(&[data]);
     let refusal = own.and_then(|_| inspect::disk_refusal(target, bytes, &data.join(STATE_FILE)));
     match &refusal {
         Some(refusal) => eprintln!("ottla: {refusal}"),
@@ -436,7 +437,8 @@ fn dump(path: &Path) -> Result<ExitCode, InspectError> {
 /// Prints all problems. Returns `false` if one of them `counts`.
 fn check(data: &Path, counts: fn(Impact) -> bool) -> Result<bool, InspectError> {
     let mut out = io::stdout().lock();
-    let (mut written, mut is_good) = (Ok(()), true);
+    let mut written = Ok(());
+    let mut is_good = true;
     let summary = progress::show("checking", &[data], || {
         inspect::check(data, &mut |problem| {
             is_good &= !counts(problem.impact);

@@ -31,7 +31,8 @@ pub fn run(args: ServeArgs) -> ExitCode {
     }
     log::start();
     raise_file_limit();
-    let (brokers, has_faults) = (args.brokers.unwrap_or(1), args.faults);
+    let brokers = args.brokers.unwrap_or(1);
+    let has_faults = args.faults;
     let builder =
         TemporaryBuilder::from(ottla_server::config::Flags::from(args)).brokers(brokers).faults(has_faults);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Error::System);
@@ -57,7 +58,9 @@ async fn serve(builder: TemporaryBuilder) -> Result<(), Error> {
     // The handlers come first, so that no signal leaves the directory behind.
     let signals = [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup()].map(signal);
     let [terminate, interrupt, hangup] = signals.map(|it| it.map_err(Error::System));
-    let (mut terminate, mut interrupt, mut hangup) = (terminate?, interrupt?, hangup?);
+    let mut terminate = terminate?;
+    let mut interrupt = interrupt?;
+    let mut hangup = hangup?;
     let started = builder.start().await;
     let line = started.as_ref().map_or_else(|error| json!({ "error": error.to_string() }), addresses);
     STDOUT.say(&line.to_string());

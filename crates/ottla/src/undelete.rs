@@ -125,7 +125,8 @@ async fn execute(flags: &UndeleteArgs, context: &Context) -> Result<(), Undelete
         return Err(Failure::new(Exit::NotFound, text).hint(UNLISTED).into());
     }
     server.restored.lost.iter().for_each(|loss| terminal::note(&format!("problem: {loss}")));
-    let (moment, time) = (server.restored.time, show_time(server.restored.time));
+    let moment = server.restored.time;
+    let time = show_time(server.restored.time);
     let original = Original {
         address: server.address(),
         login: &server.login(),
@@ -200,7 +201,9 @@ async fn serve(
     at: Option<TimestampMs>,
     interrupt: &Interrupt,
 ) -> Result<Option<TopicServer>, UndeleteError> {
-    let (directory, reader, topic) = (directory.clone(), bucket.clone(), topic.to_owned());
+    let directory = directory.clone();
+    let reader = bucket.clone();
+    let topic = topic.to_owned();
     let mut starting = spawn_blocking(move || {
         let target = at.map_or(Target::Newest, Target::At);
         let options = RestoreOptions { target, warn: Some(terminal::note), ..Default::default() };

@@ -31,8 +31,10 @@ pub struct Log {
 
 impl Receiver {
     pub fn start() -> Self {
-        let (listener, log) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::<Mutex<Log>>::default());
-        let (address, shared) = (listener.local_addr().unwrap().to_string(), log.clone());
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let log = Arc::<Mutex<Log>>::default();
+        let address = listener.local_addr().unwrap().to_string();
+        let shared = log.clone();
         let thread = thread::spawn(move || {
             for stream in listener.incoming() {
                 let mut log = shared.lock().unwrap();
@@ -60,7 +62,8 @@ impl Receiver {
 impl Log {
     /// Fails if the broker has stopped in the middle of its request.
     fn answer(&mut self, stream: TcpStream) -> io::Result<()> {
-        let (mut stream, mut head) = (BufReader::new(stream), String::new());
+        let mut stream = BufReader::new(stream);
+        let mut head = String::new();
         while stream.read_line(&mut head)? > 2 {}
         match head.lines().find_map(|it| it.strip_prefix("content-length: ")) {
             None => self.heartbeats += usize::from(!head.is_empty()),

@@ -245,7 +245,8 @@ fn a_read_only_file_system_can_only_be_inspected() {
 
 #[test]
 fn an_interrupted_restore_is_named_when_it_is_repeated() {
-    let (source, target) = (data(), tempfile::tempdir().unwrap());
+    let source = data();
+    let target = tempfile::tempdir().unwrap();
     fs::write(target.path().join("state.db.incomplete"), "").unwrap();
     let output = ottla(&["storage", "restore", source.path().to_str().unwrap(), "--data"], target.path());
     expect(&output, 4, &["has an incomplete copy: delete it, and repeat the backup or the restore"]);
@@ -253,7 +254,8 @@ fn an_interrupted_restore_is_named_when_it_is_repeated() {
 
 #[test]
 fn a_backup_and_a_restore_succeed_if_nobody_reads_their_output() {
-    let (source, copies) = (data(), tempfile::tempdir().unwrap());
+    let source = data();
+    let copies = tempfile::tempdir().unwrap();
     let [backup, restored] = ["backup", "restored"].map(|name| copies.path().join(name));
     for (command, data) in [("backup", source.path()), ("restore", &restored)] {
         let (_, closed) = std::io::pipe().unwrap();
@@ -267,7 +269,8 @@ fn a_backup_and_a_restore_succeed_if_nobody_reads_their_output() {
 #[ignore = "needs root: run .ci/check-ignored"]
 fn files_that_root_writes_belong_to_the_owner_of_the_directory() {
     const OWNER: u32 = 12345;
-    let (dir, others) = (damaged(), tempfile::tempdir().unwrap());
+    let dir = damaged();
+    let others = tempfile::tempdir().unwrap();
     expect(&Command::new("chown").args(["-R", &OWNER.to_string()]).arg(dir.path()).output().unwrap(), 0, &[]);
     let foreign = |dir: &Path| {
         let found =
@@ -279,7 +282,8 @@ fn files_that_root_writes_belong_to_the_owner_of_the_directory() {
     assert_eq!(foreign(dir.path()), "./wallet.key\n");
 
     let kafka = others.path().join("kafka");
-    let (source, kafka) = (dir.path().to_str().unwrap(), kafka.to_str().unwrap());
+    let source = dir.path().to_str().unwrap();
+    let kafka = kafka.to_str().unwrap();
     expect(&ottla(&["storage", "export", kafka, "--data"], dir.path()), 0, &[]);
     for (command, source) in [("restore", source), ("import", kafka)] {
         let data = others.path().join(command);

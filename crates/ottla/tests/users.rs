@@ -121,7 +121,8 @@ fn a_terminal_asks_twice_and_shows_nothing() {
         let mut script = Command::new("script");
         script.args(["-qec", &command, "/dev/null"]).stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = script.spawn().unwrap();
-        let (mut input, mut output) = (process.stdin.take().unwrap(), process.stdout.take().unwrap());
+        let mut input = process.stdin.take().unwrap();
+        let mut output = process.stdout.take().unwrap();
         let mut text = Vec::new();
         for answer in answers {
             // Whatever is typed before the question would be shown.

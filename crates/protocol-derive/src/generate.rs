@@ -137,7 +137,8 @@ fn read(Struct { fields, .. }: &Struct) -> TokenStream {
     let unknown = format_ident!("{UNKNOWN}");
     let names: Vec<_> = fields.iter().map(|field| &field.name).collect();
     let steps = fields.iter().map(|field| {
-        let (name, ty) = (&field.name, &field.ty);
+        let name = &field.name;
+        let ty = &field.ty;
         let mutable = field.tagged.as_ref().map(|_| quote!(mut));
         let default = default_of(field);
         let value = match in_order(field) {
@@ -359,7 +360,8 @@ fn in_order(field: &Field) -> Option<Condition> {
         None => Some(present),
         Some(tagged) if tagged.versions == field.versions => None,
         Some(tagged) => {
-            let (present, tagged) = (present.test(), contains(tagged.versions).test());
+            let present = present.test();
+            let tagged = contains(tagged.versions).test();
             Some(Condition::If(quote!((#present) && !(#tagged))))
         }
     }

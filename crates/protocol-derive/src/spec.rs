@@ -103,8 +103,12 @@ impl Struct {
 
 impl Role {
     fn parse(attributes: &[Attribute], span: Span) -> Result<Self> {
-        let (mut request, mut response, mut response_to) = (None::<Ident>, None::<Path>, None::<Path>);
-        let (mut versions, mut flexible, mut data) = (None, None, false);
+        let mut request = None::<Ident>;
+        let mut response = None::<Path>;
+        let mut response_to = None::<Path>;
+        let mut versions = None;
+        let mut flexible = None;
+        let mut data = false;
         each_option(attributes, |option| {
             match name_of(&option)?.as_str() {
                 "request" => request = Some(option.value()?.parse()?),
@@ -145,7 +149,8 @@ impl Field {
             ignorable: false,
             never_flexible: false,
         };
-        let (mut tagged, mut tag) = (None, None);
+        let mut tagged = None;
+        let mut tag = None;
         each_option(&field.attrs, |option| {
             match name_of(&option)?.as_str() {
                 "versions" => parsed.versions = versions_of(&option)?,

@@ -113,7 +113,8 @@ impl Encoder {
         write: &dyn Fn(&mut Self) -> Result<(), EncodeError>,
     ) -> Result<(), EncodeError> {
         let start = self.buffer.len();
-        let (splices, spliced_bytes) = (self.splices.len(), self.spliced_bytes);
+        let splices = self.splices.len();
+        let spliced_bytes = self.spliced_bytes;
         let before = self.len() + 4;
         self.put_i32(0);
         let result = write(self).and_then(|()| {

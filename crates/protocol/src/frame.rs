@@ -65,7 +65,8 @@ impl RequestFrame {
     /// The API key is unknown, or the header is invalid. In both cases, no response is possible.
     pub fn decode(frame: &Bytes) -> Result<Self, DecodeError> {
         let mut start = Reader::new(frame);
-        let (key, version) = (ApiKey(start.i16()?), start.i16()?);
+        let key = ApiKey(start.i16()?);
+        let version = start.i16()?;
         let Some(header_version) = key.request_header_version(version) else {
             return Err(DecodeError::new(DecodeErrorKind::UnknownApiKey { key }, 0));
         };

@@ -48,7 +48,8 @@ fn main() {
 /// The records only differ in a number. So the compressed sizes are not realistic, but the times are useful.
 fn measure_compression(batch: &RecordBatch) {
     let mut decompressor = Decompressor::new();
-    let (header, records) = (batch.header(), batch.payload());
+    let header = batch.header();
+    let records = batch.payload();
     for codec in [Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd] {
         let mut compressor = Compressor::new(codec).unwrap();
         let compressed = RecordBatch::parse(compressor.compress(header, records).unwrap()).unwrap();

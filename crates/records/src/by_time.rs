@@ -77,7 +77,8 @@ fn visit_records<T>(
             }
         }
         compression => {
-            let (memory, mut decompressor) = (Memory::new(memory_max), Decompressor::new());
+            let memory = Memory::new(memory_max);
+            let mut decompressor = Decompressor::new();
             let mut records = DecompressedRecords::new(batch, compression, &mut decompressor, &memory)?;
             let base = Base::of(batch.header());
             while let Some((_, body)) = records.next_start()? {

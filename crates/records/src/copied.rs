@@ -37,7 +37,9 @@ pub fn header_of_copy(old: &BatchHeader) -> BatchHeader {
         base_sequence: Sequence::NONE,
         ..*old
     };
-    let (before, after, rest) = (old.to_bytes(), new.to_bytes(), old.length.saturating_sub(HEADER_SIZE));
+    let before = old.to_bytes();
+    let after = new.to_bytes();
+    let rest = old.length.saturating_sub(HEADER_SIZE);
     BatchHeader {
         crc: crc::crc32c_with_head(old.crc, &before[ATTRIBUTES_AT..], &after[ATTRIBUTES_AT..], rest),
         ..new

@@ -239,7 +239,8 @@ fn check_records(
             limits.check_record_at(index, &record, TimestampMs::NONE)?;
         } else {
             limits.check_record_at(index, &record, timestamp)?;
-            (last, max) = (timestamp, max.max(timestamp.0));
+            last = timestamp;
+            max = max.max(timestamp.0);
             if timestamp != TimestampMs::NONE {
                 min = min.min(timestamp.0);
             }

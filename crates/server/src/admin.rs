@@ -56,7 +56,8 @@ mod tests {
 
     async fn start() -> Arc<Broker> {
         let storage = MemoryStorage::new(MemoryOptions::default());
-        let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
+        let clock = Arc::new(ManualClock::default());
+        let random = Arc::new(SeededRandom::new(1));
         Arc::new(Broker::start(Arc::new(storage), BrokerSettings::default(), clock, random).await.unwrap())
     }
 

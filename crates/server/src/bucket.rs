@@ -44,7 +44,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// The bucket of a single broker or of a cluster, if there is one. Variables give its server and credentials. All brokers and
 /// commands open their bucket here, so that none can miss the key.
 pub fn objects(config: &Config) -> Result<Option<Arc<dyn Objects>>, ConfigError> {
-    let (single, cluster) = (&config.settings.bucket, &config.settings.cluster);
+    let single = &config.settings.bucket;
+    let cluster = &config.settings.cluster;
     if config.place(KEY_FILE).is_some() && single.key_file.is_none() && !single.is_key_off {
         return Err(config.fault(
             "",

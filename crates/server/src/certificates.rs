@@ -115,14 +115,15 @@ impl Certificates {
             .with_cert_resolver(Arc::new(SingleCertAndKey::from(certified)));
         if self.authorities.is_some() {
             // A resumed session would skip the check of the client's certificate, which may have expired.
-            (config.session_storage, config.send_tls13_tickets) = (Arc::new(NoServerSessionStorage {}), 0);
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
         }
         Ok(Presented { config: Arc::new(config), expiry, authority_expiry })
     }
 
     fn certified(&self, settings: &BrokerSettings) -> Result<CertifiedKey, Fault> {
-        let (of_store, of_key) =
-            (password(settings, KEYSTORE_PASSWORD), password(settings, "ssl.key.password"));
+        let of_store = password(settings, KEYSTORE_PASSWORD);
+        let of_key = password(settings, "ssl.key.password");
         let key = self.key.private_key(Passwords { store: of_store.as_deref(), key: of_key.as_deref() })?;
         self.chain.store.certify(&key, of_store.as_deref()).map_err(|error| match error {
             KeystoreError::NoMatch | KeystoreError::UnusableKey => self.key.fault(error),
@@ -260,7 +261,8 @@ mod tests {
 
     #[test]
     fn errors_name_the_cause() {
-        let (pem, other) = (Authority::new().sign("a"), Authority::new().sign("b"));
+        let pem = Authority::new().sign("a");
+        let other = Authority::new().sign("b");
         let encrypted = include_bytes!("../../../internal/shared/outbound/tests/stores/key-pkcs8.pem");
         for (file, more, cause) in [
             (&b"\xfe\xed\xfe\xed\0\0\0\x02"[..], None, "keystore is damaged"),

@@ -40,7 +40,8 @@ pub fn is_configured(config: &Config) -> Result<bool, ConfigError> {
 
 /// The database, for a broker with this node id or only for reading.
 pub fn database(config: &Config, node_id: Option<i32>) -> Result<Postgres, ConfigError> {
-    let (url, password) = (database_url(&config.settings).unwrap_or_default(), env::var("PGPASSWORD").ok());
+    let url = database_url(&config.settings).unwrap_or_default();
+    let password = env::var("PGPASSWORD").ok();
     let database = match node_id {
         Some(node_id) => Postgres::new(&url, password.as_deref(), node_id),
         None => Postgres::read_only(&url, password.as_deref()),
@@ -79,7 +80,8 @@ pub(crate) async fn open(
     random: Arc<dyn Random>,
     faults: Arc<dyn Fn(&str) + Send + Sync>,
 ) -> Result<(ClusterStorage, String), Error> {
-    let (reader, bucket) = (database(config, None)?, bucket(config)?);
+    let reader = database(config, None)?;
+    let bucket = bucket(config)?;
     let mut options = options(config, node);
     if bucket.is_none() {
         reader.expect_one_primary().await?;
@@ -121,7 +123,8 @@ pub(crate) async fn open(
         }
         let database = database(config, Some(options.node.id))?;
         database.set_heartbeat_thread(for_heartbeats.clone());
-        let (cache_bytes, retention) = (config.settings.memory.lag, config.settings.offsets_retention);
+        let cache_bytes = config.settings.memory.lag;
+        let retention = config.settings.offsets_retention;
         OffsetLimits { cache_bytes, retention }.apply_to(&database);
         let environment = Environment {
             database: Arc::new(database.clone()),

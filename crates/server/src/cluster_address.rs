@@ -71,7 +71,8 @@ pub(crate) async fn follow(id: i32, own_ports: Vec<u16>, broker: Arc<Broker>, co
 
 /// Tests the other brokers while the database cannot tell which of them live.
 async fn find_vanished(id: i32, broker: &Broker) {
-    let (ownership, mut views) = (broker.ownership(), broker.ownership().peers().changes());
+    let ownership = broker.ownership();
+    let mut views = broker.ownership().peers().changes();
     while views.wait_for(|view| view.is_outdated).await.is_ok() {
         let view = ownership.view();
         let others = || view.nodes.iter().filter(|node| node.id != id);
@@ -99,8 +100,9 @@ async fn count_silent_departures(broker: &Broker) {
         let connects = departed.flat_map(|node| node.endpoints.clone()).map(|it| {
             tokio::spawn(async move { TcpStream::connect((it.host.as_str(), it.port)).await.map(drop) })
         });
-        let (connects, deadline, mut is_silent) =
-            (Vec::from_iter(connects), Instant::now() + CONNECT_MAX, false);
+        let connects = Vec::from_iter(connects);
+        let deadline = Instant::now() + CONNECT_MAX;
+        let mut is_silent = false;
         for mut connect in connects {
             is_silent |= timeout_at(deadline, &mut connect).await.is_err();
             connect.abort();

@@ -60,9 +60,11 @@ pub(crate) fn start(
         host_peers: config.image.as_ref().map(|image| image.host_peers.clone()).unwrap_or_default(),
         authenticates,
     };
-    let (main, bootstrap) = (addresses(config)?, bootstrap(config, listeners));
+    let main = addresses(config)?;
+    let bootstrap = bootstrap(config, listeners);
     let alerts = alerts(config, bootstrap.flags("localhost"))?;
-    let (mut http, mut bound) = (Http::default(), Vec::new());
+    let mut http = Http::default();
+    let mut bound = Vec::new();
     // Applications depend on these addresses, and another registry there would give them other ids.
     for registry in registry_listeners(config)? {
         let Some(wanted) = registry.last() else { continue };

@@ -80,7 +80,8 @@ mod tests {
         let bound = (0..20).find_map(|_| {
             let free = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|it| it.local_addr()).unwrap();
             let listener = |address| Listener::plain(address, false);
-            let (every, every6) = (Ipv4Addr::UNSPECIFIED, Ipv6Addr::UNSPECIFIED);
+            let every = Ipv4Addr::UNSPECIFIED;
+            let every6 = Ipv6Addr::UNSPECIFIED;
             listen(&[listener((every, free.port()).into()), listener((every6, free.port()).into())]).ok()
         });
         let bound = bound.expect("both are bound");

@@ -125,7 +125,8 @@ fn secure(
     clock: &Arc<dyn Clock>,
     conditions: &Conditions,
 ) -> Result<Secured, ConfigError> {
-    let (Listener { name, protocol, .. }, settings) = (listener, own_settings(config, listener)?);
+    let Listener { name, protocol, .. } = listener;
+    let settings = own_settings(config, listener)?;
     let advertised = config.advertise.iter().find(|advertised| {
         advertised.listener.as_ref().is_some_and(|other| other.eq_ignore_ascii_case(name))
     });

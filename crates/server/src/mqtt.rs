@@ -34,7 +34,8 @@ pub(crate) fn bind(config: &Config, conditions: &Conditions) -> Result<Vec<(List
         let wanted = &config.mqtt.listeners[index];
         let settings = listener_security::own_settings(config, wanted)?;
         let tls = listener_security::tls(config, wanted, &settings, conditions)?;
-        let (has_tls, requires_password) = (tls.is_some(), wanted.protocol.sasl);
+        let has_tls = tls.is_some();
+        let requires_password = wanted.protocol.sasl;
         let authenticates = wanted.authenticates(&settings);
         let address = socket.local_addr().map_err(Error::System)?;
         let shown = MqttAddress { address, has_tls, requires_password, authenticates };

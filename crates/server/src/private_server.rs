@@ -49,7 +49,8 @@ impl Preparation {
         bucket: &Bucket,
         faults: Arc<dyn Fn(&str) + Send + Sync>,
     ) -> Result<Self, Error> {
-        let (random, dir) = (SystemRandom::open().map_err(Error::System)?, directory.data());
+        let random = SystemRandom::open().map_err(Error::System)?;
+        let dir = directory.data();
         let password = format!("{:016x}{:016x}", random.next_u64(), random.next_u64());
         let config = config::load_embedded(&Flags {
             listen: vec!["SASL_PLAINTEXT://127.0.0.1:0".into()],

@@ -196,7 +196,8 @@ fn verify(
     authority: &TrustAnchor<'_>,
     time: Duration,
 ) -> Result<(), webpki::Error> {
-    let (anchors, time) = (slice::from_ref(authority), UnixTime::since_unix_epoch(time));
+    let anchors = slice::from_ref(authority);
+    let time = UnixTime::since_unix_epoch(time);
     let usage = KeyUsage::server_auth();
     certificate.verify_for_usage(ALL_VERIFICATION_ALGS, anchors, &[], time, usage, None, None).map(drop)
 }
@@ -244,7 +245,8 @@ mod tests {
 
     #[test]
     fn a_wrong_clock_is_a_condition_until_it_is_corrected() {
-        let (dir, now) = (tempfile::tempdir().unwrap(), Duration::from_secs(1_800_000_000));
+        let dir = tempfile::tempdir().unwrap();
+        let now = Duration::from_secs(1_800_000_000);
         let authority = Authority::generate(now).unwrap();
         for (name, text) in [
             (CERTIFICATE_FILE, authority.certificate_pem()),

@@ -56,7 +56,8 @@ pub(crate) async fn report(config: &mut Config, broker: &Broker) -> Result<(), E
     let Some(text) = load_note(broker.env(), RESTORE_NOTE).await.map_err(StartError::from)? else {
         return Ok(());
     };
-    let (mut note, now) = (RestoreNote::parse(&text), broker.clock().wall());
+    let mut note = RestoreNote::parse(&text);
+    let now = broker.clock().wall();
     let is_first_start = note.started.is_none();
     let started = *note.started.get_or_insert(now);
     if is_first_start {
@@ -67,7 +68,8 @@ pub(crate) async fn report(config: &mut Config, broker: &Broker) -> Result<(), E
         return Ok(());
     }
     // Each restore has its own subject, so that it causes an alert although the backup has that of an earlier one.
-    let (subject, age) = (format!("restore at {}", show_time(started)), note.age(started));
+    let subject = format!("restore at {}", show_time(started));
+    let age = note.age(started);
     if let Some(stop) = note.stop_before_move(started) {
         let detail = format!("{age}; it has every change up to the old broker's stop at {}", show_time(stop));
         broker.conditions().raise(&DATA_MOVED, Case::new(&subject, &detail));

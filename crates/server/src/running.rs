@@ -115,7 +115,9 @@ impl Running {
             .open(&mut config, files, clock.clone(), random.clone(), faults, self.http.as_ref())
             .await?;
         let storage = Arc::<dyn Storage>::from(storage);
-        (self.storage, self.cluster_thread, self.copier) = (Some(storage.clone()), thread, copier);
+        self.storage = Some(storage.clone());
+        self.cluster_thread = thread;
+        self.copier = copier;
         if let Kept::OnDisk { .. } = kept {
             // A full disk must not prevent the start.
             self.is_marked = mark_running(&config.data).is_ok();
@@ -204,7 +206,8 @@ impl Running {
         let kafka_listeners = listeners.kafka.into_iter().map(listener).collect();
         ottla_kafka::serve(&mut network, &groups, kafka_listeners, &kafka_config).map_err(Error::System)?;
         parts.before_serving.into_iter().for_each(|call| call());
-        let (passwords, limits) = (network.passwords().clone(), network.limits().clone());
+        let passwords = network.passwords().clone();
+        let limits = network.limits().clone();
         broker.monitor().measure_also(crate::measured::measure);
         let measuring = broker.monitor().clone().keep_conditions();
         self.measuring = Some(tokio::spawn(async { tokio::join!(measuring, watching).0 }));

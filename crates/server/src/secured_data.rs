@@ -42,7 +42,8 @@ pub(crate) async fn admit(
     store: &dyn SecurityStore,
     authenticates: bool,
 ) -> Result<Option<AccessMark>, Error> {
-    let (mut stored, mut implied) = (store.access_mark().await.map_err(StartError::from)?, None);
+    let mut stored = store.access_mark().await.map_err(StartError::from)?;
+    let mut implied = None;
     if stored.is_none() && !authenticates && has_unchecked_rules(&config.settings, store).await? {
         // Another broker of an open cluster may just have stored its mark and the first user.
         stored = store.access_mark().await.map_err(StartError::from)?;

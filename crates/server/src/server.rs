@@ -47,8 +47,10 @@ impl Server {
     /// # Errors
     /// See [`Error`]. No thread or socket is left then.
     pub async fn start(config: Config, parts: Parts) -> Result<Self, Error> {
-        let ((stop, stopping), (end, ended)) = (oneshot::channel(), oneshot::channel());
-        let ((report, fault), (announce, started)) = (watch::channel(None), oneshot::channel());
+        let (stop, stopping) = oneshot::channel();
+        let (end, ended) = oneshot::channel();
+        let (report, fault) = watch::channel(None);
+        let (announce, started) = oneshot::channel();
         let body = move || {
             let runtime = runtime::Builder::new_current_thread().enable_all().build().map_err(Error::System);
             drop(
@@ -174,7 +176,8 @@ async fn run(
     mut stopping: oneshot::Receiver<()>,
     report: watch::Sender<Option<String>>,
 ) -> Result<(), Error> {
-    let (mut running, mut fault) = (Running::default(), report.subscribe());
+    let mut running = Running::default();
+    let mut fault = report.subscribe();
     // This function keeps a clone, so the channel stays open even if the storage drops its own.
     let faults =
         Arc::new(move |why: &str| report.send_modify(|first| _ = first.get_or_insert_with(|| why.into())));

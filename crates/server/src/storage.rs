@@ -96,7 +96,8 @@ impl Wanted {
                 let thread = RuntimeThread::start("cluster").map_err(Error::System)?;
                 let (storage, database) =
                     cluster::open(config, node, thread.handle().clone(), clock, random, faults).await?;
-                let (kept, files) = (Kept::InCluster { database }, CLUSTER_FILES.min(files / 2));
+                let kept = Kept::InCluster { database };
+                let files = CLUSTER_FILES.min(files / 2);
                 Opened { storage: Box::new(storage), kept, files, thread: Some(thread), copier: None }
             }
             Self::ClusterInMemory(node, host) => {
@@ -112,7 +113,8 @@ impl Wanted {
                 let disk = fs::create_dir_all(&config.data)
                     .and_then(|()| RealDisk::probe(&config.data))
                     .map_err(unusable)?;
-                let (is_direct, options) = (disk.is_direct(), options(config, files));
+                let is_direct = disk.is_direct();
+                let options = options(config, files);
                 let files = options.max_open_files.get()
                     + bucket.as_ref().map_or(0, |_| BUCKET_FILES.min(files / 16));
                 let disk = Arc::new(disk);

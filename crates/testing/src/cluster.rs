@@ -384,10 +384,12 @@ impl Cluster {
     }
 
     fn open(&self, id: i32) {
-        let (server, shared) = (self.server(id), self.shared.clone());
+        let server = self.server(id);
+        let shared = self.shared.clone();
         self.thread.run(async move {
             let mut server = server.lock().await;
-            let (frozen, cutter) = (server.frozen.subscribe(), server.cutter.clone());
+            let frozen = server.frozen.subscribe();
+            let cutter = server.cutter.clone();
             let paused = frozen.clone();
             server.port.open(paused, move |stream| {
                 let cut = cutter.subscribe();
@@ -636,7 +638,8 @@ impl Cluster {
     /// [`Cluster::batches`].
     #[track_caller]
     pub fn records(&self, topic: &str, partition: i32) -> Vec<Record> {
-        let (start, batches) = (self.offsets(topic, partition).0, self.batches(topic, partition));
+        let start = self.offsets(topic, partition).0;
+        let batches = self.batches(topic, partition);
         let compressed = batches.iter().any(|batch| batch.header().compression() != Ok(Compression::None));
         assert!(
             !compressed,

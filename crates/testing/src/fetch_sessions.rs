@@ -114,7 +114,8 @@ impl FetchSessions {
 
     /// Returns the partitions to fetch: those in the request, or those of its session.
     pub(crate) fn begin(&mut self, request: &FetchRequest, by_id: bool) -> Result<Fetching, ErrorCode> {
-        let (id, epoch) = (request.session_id, request.session_epoch);
+        let id = request.session_id;
+        let epoch = request.session_epoch;
         if epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH {
             self.sessions.retain(|session| session.id != id);
             let kind = if epoch == INITIAL_EPOCH { Kind::Initial } else { Kind::Sessionless };

@@ -277,12 +277,14 @@ impl PartitionLog {
     /// position if it is a duplicate. For an unknown producer, any first sequence number is valid.
     fn check_producer(&self, header: &BatchHeader) -> Result<Option<Appended>, AppendError> {
         let id = header.producer_id;
-        let (got, first) = (header.producer_epoch, header.base_sequence);
+        let got = header.producer_epoch;
+        let first = header.base_sequence;
         let Some(producer) = self.producers.get(&id).filter(|_| header.has_producer_id()) else {
             return Ok(None);
         };
         if got < producer.epoch {
-            let (current, got) = (producer.epoch.0, got.0);
+            let current = producer.epoch.0;
+            let got = got.0;
             return Err(AppendError::StaleProducerEpoch { producer: id.0, current, got });
         }
         if got == producer.epoch {
@@ -296,7 +298,8 @@ impl PartitionLog {
             _ => Sequence(0),
         };
         if first != expected {
-            let (expected, got) = (expected.0, first.0);
+            let expected = expected.0;
+            let got = first.0;
             return Err(AppendError::OutOfOrderSequence { producer: id.0, expected, got });
         }
         Ok(None)

@@ -160,7 +160,9 @@ impl Proxy {
 
     /// Accepts connections again after [`Proxy::refuse`].
     pub fn accept(&self) {
-        let (port, shared, paused) = (self.port.clone(), self.shared.clone(), self.paused.subscribe());
+        let port = self.port.clone();
+        let shared = self.shared.clone();
+        let paused = self.paused.subscribe();
         self.thread.run(async move {
             port.lock().await.open(paused, move |stream| {
                 let cut = shared.cutter.subscribe();
@@ -304,7 +306,8 @@ async fn join(shared: &SharedProxy, client: &mut Side) {
     let forth = pump(shared, &shared.to_server, from_client, to_server);
     let back = pump(shared, &shared.to_client, from_server, to_client);
     let orderly = tokio::try_join!(forth, back).is_ok();
-    (client.orderly, server.orderly) = (orderly, orderly);
+    client.orderly = orderly;
+    server.orderly = orderly;
 }
 
 async fn swallow(client: &mut Side) {
@@ -347,7 +350,8 @@ async fn send(
     mut to: WriteHalf<'_>,
 ) -> io::Result<()> {
     let pass = async {
-        let (mut offset, mut paced) = (0, Instant::now());
+        let mut offset = 0;
+        let mut paced = Instant::now();
         while let Some((due, bytes)) = waiting.recv().await {
             sleep_until(due).await;
             write(flow, &mut to, bytes, &mut offset, &mut paced).await?;

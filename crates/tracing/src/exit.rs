@@ -70,7 +70,9 @@ impl Sink {
     fn record_in_span(&self, message: String, dispatch: Dispatch, id: span::Id) {
         let is_taken = Arc::new(AtomicBool::new(false));
         let (done, is_done) = mpsc::channel::<()>();
-        let (sink, text, is_taken_there) = (self.clone(), message.clone(), is_taken.clone());
+        let sink = self.clone();
+        let text = message.clone();
+        let is_taken_there = is_taken.clone();
         let look = move || {
             let _done = done;
             let span = dispatch.downcast_ref::<Registry>().and_then(|registry| registry.span(&id));

@@ -121,7 +121,8 @@ mod tests {
     fn only_levels_with_a_count_are_shown() {
         let mut counts = ByLevel::<u64>::default();
         assert_eq!(counts.to_string(), "none");
-        (counts.info, counts.error) = (7, 2);
+        counts.info = 7;
+        counts.error = 2;
         assert_eq!(counts.to_string(), "2 ERROR, 7 INFO");
         for (number, level) in (0..).zip(LEVELS) {
             assert_eq!((super::number(level), of_number(number)), (number, Some(level)));

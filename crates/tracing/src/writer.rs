@@ -84,7 +84,8 @@ impl Write for LineWriter {
         }
         let mut rest = bytes;
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
-            let (part, after) = (&rest[..end], &rest[end + 1..]);
+            let part = &rest[..end];
+            let after = &rest[end + 1..];
             rest = after;
             if self.line.is_empty() && part.len() <= self.sink.shared.encoder.max_event_bytes() - MARK.len() {
                 push(&self.sink, self.level, part);

@@ -79,7 +79,8 @@ fn each_event_has_one_outcome_during_random_faults() {
 /// The first event of a sink is a probe.
 #[test]
 fn a_probe_without_an_answer_is_not_written_twice() {
-    let (cluster, directory) = (support::cluster(), tempfile::tempdir().unwrap());
+    let cluster = support::cluster();
+    let directory = tempfile::tempdir().unwrap();
     let _hook = cluster.on_request(Filter::api(ApiKey::PRODUCE), Action::LoseAnswer);
     let path = directory.path().join("fallback.log");
     let builder =

@@ -65,7 +65,8 @@ fn logging_everything_does_not_log_about_logging() {
         let seen = others.clone();
         let writer = sink.clone();
         let other = tracing_subscriber::fmt::layer().with_ansi(false).with_writer(move || {
-            let (seen, mut writer) = (seen.clone(), writer.writer(tracing::Level::INFO));
+            let seen = seen.clone();
+            let mut writer = writer.writer(tracing::Level::INFO);
             Both(move |bytes: &[u8]| {
                 std::io::Write::write_all(&mut writer, bytes).unwrap();
                 seen.lock().extend_from_slice(bytes);
@@ -114,7 +115,8 @@ impl<F: FnMut(&[u8])> std::io::Write for Both<F> {
 /// A registry with two sinks, each of which encodes the span fields in its own format.
 #[test]
 fn two_sinks_of_one_registry_do_not_mix() {
-    let (one, two) = (cluster(), cluster());
+    let one = cluster();
+    let two = cluster();
     let (first, first_guard) = sink(&one).build().unwrap();
     let (second, second_guard) = sink(&two)
         .format(ottla_tracing::Format::Ecs)
@@ -132,7 +134,8 @@ fn two_sinks_of_one_registry_do_not_mix() {
         });
     });
     drop((first_guard, second_guard));
-    let (one, two) = (lines(&one.records(TOPIC, 0)), lines(&two.records(TOPIC, 0)));
+    let one = lines(&one.records(TOPIC, 0));
+    let two = lines(&two.records(TOPIC, 0));
     assert_eq!((one.len(), two.len()), (2, 2));
     assert!(one[1].contains(r#""spans":[{"name":"request","secret":"tea","path":"/"}]"#), "{}", one[1]);
     assert!(two[1].contains(r#""labels":{"secret":"[redacted]","path":"/"}"#), "{}", two[1]);

@@ -12,8 +12,10 @@ use crate::support::{LONG, TOPIC, text};
 
 #[test]
 fn events_wait_until_a_wrong_password_is_corrected() {
-    let (authority, file) = (Authority::new(), tempfile::NamedTempFile::new().unwrap());
-    let (mechanisms, users) = (&["SCRAM-SHA-256"], &[("shop", "tea")]);
+    let authority = Authority::new();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let mechanisms = &["SCRAM-SHA-256"];
+    let users = &[("shop", "tea")];
     let broker = Security { tls: Some(authority.server()), mechanisms, users, ..Security::default() }.start();
     let seeds = [broker.address().to_string()];
     let tls = Tls::new().authorities_pem(authority.pem()).server_name("localhost");

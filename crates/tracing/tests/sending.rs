@@ -15,7 +15,8 @@ use crate::support::{self, LONG, TOPIC, cluster, lines, sink};
 fn lines_arrive_in_order_with_their_level() {
     let cluster = cluster();
     let (sink, guard) = sink(&cluster).header("service", "shop").build().unwrap();
-    let (mut info, mut error) = (sink.writer(Level::INFO), sink.writer(Level::ERROR));
+    let mut info = sink.writer(Level::INFO);
+    let mut error = sink.writer(Level::ERROR);
     for number in 0..1000 {
         write!(info, "tea ").unwrap();
         writeln!(info, "{number}").unwrap();
@@ -174,7 +175,9 @@ fn check_that_two_thirds_arrive(cluster: &Cluster, sink: &Sink, rounds: usize) {
         keys.find(|key| (KeyHash::Murmur2.of(key.as_bytes()) & 0x7fff_ffff) % 3 == partition).unwrap()
     };
     let arrived = || cluster.offsets(TOPIC, 0).1 + cluster.offsets(TOPIC, 1).1;
-    let (keys, padding, before) = ([2, 0, 1].map(key_for), "x".repeat(5000), arrived());
+    let keys = [2, 0, 1].map(key_for);
+    let padding = "x".repeat(5000);
+    let before = arrived();
     tracing::subscriber::with_default(tracing_subscriber::registry().with(sink.layer()), || {
         for key in keys.iter().cycle().take(3 * rounds) {
             tracing::info!(trace_id = key.as_str(), padding = padding.as_str(), "served");
@@ -362,7 +365,8 @@ fn warnings_go_to_the_fallback_when_the_queue_is_full() {
     let path = directory.path().join("fallback.log");
     let builder = support::nowhere().fallback(Fallback::file(&path)).fallback_level(Level::WARN);
     let (sink, guard) = builder.queue_bytes(1 << 20).build().unwrap();
-    let (mut info, mut warn) = (sink.writer(Level::INFO), sink.writer(Level::WARN));
+    let mut info = sink.writer(Level::INFO);
+    let mut warn = sink.writer(Level::WARN);
     let padding = "x".repeat(200);
     for number in 0..2000 {
         for _ in 0..20 {
@@ -409,7 +413,8 @@ fn missing_events_are_reported_once_kafka_works_again() {
     cluster.kill(1);
     let builder = sink(&cluster).queue_bytes(1 << 20).fallback(Fallback::Nowhere);
     let (sink, guard) = builder.overflow(Overflow::DropOldest).build().unwrap();
-    let (mut info, mut error) = (sink.writer(Level::INFO), sink.writer(Level::ERROR));
+    let mut info = sink.writer(Level::INFO);
+    let mut error = sink.writer(Level::ERROR);
     let line = "x".repeat(1000);
     for _ in 0..2000 {
         writeln!(info, "{line}").unwrap();

@@ -15,7 +15,8 @@ use super::with_batch_crcs;
 
 /// If the restore accepts the batches, a start must accept its checkpoint.
 pub fn restored_batches(input: &[u8]) -> bool {
-    let (root, dir) = (Path::new("/"), Path::new("/checkpoint"));
+    let root = Path::new("/");
+    let dir = Path::new("/checkpoint");
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::recording(root));
     ["checkpoint", "wal", "logs"].iter().for_each(|part| disk.create_dir(&root.join(part)).unwrap());
     let load = || Checkpoints::load(disk.clone(), dir.into()).unwrap();

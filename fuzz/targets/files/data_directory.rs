@@ -79,7 +79,8 @@ pub fn sealed_directory(input: &[u8]) -> bool {
 }
 
 pub fn checkpoint(input: &[u8]) -> bool {
-    let (mut bytes, mut at) = (input.to_vec(), 16);
+    let mut bytes = input.to_vec();
+    let mut at = 16;
     while let Some(len) = bytes.get(at..).and_then(|it| it.first_chunk().copied()).map(u32::from_le_bytes)
         && let Some(frame) = bytes.get_mut(at..at + 16 + len as usize)
     {
@@ -87,7 +88,8 @@ pub fn checkpoint(input: &[u8]) -> bool {
         frame[4..8].copy_from_slice(&crc.to_le_bytes());
         at += frame.len();
     }
-    let (mut frames, mut salvaged) = (Vec::new(), Vec::new());
+    let mut frames = Vec::new();
+    let mut salvaged = Vec::new();
     let _ = checkpoint::salvage_frames(&bytes, FILE.as_ref(), |_, frame| salvaged.push(frame));
     if checkpoint::decode_frames(&bytes, FILE.as_ref(), |_, frame| frames.push(frame)).is_err() {
         return false;
@@ -105,8 +107,11 @@ pub fn checkpoint(input: &[u8]) -> bool {
 }
 
 pub fn segment(input: &[u8]) -> bool {
-    let ((_disk, file), len) = (stored(&with_batch_crcs(input)), input.len() as u64);
-    let (mut walk, mut end, mut has_batch) = (Walk::new(&*file, len, None).with_gaps(true), 0, false);
+    let (_disk, file) = stored(&with_batch_crcs(input));
+    let len = input.len() as u64;
+    let mut walk = Walk::new(&*file, len, None).with_gaps(true);
+    let mut end = 0;
+    let mut has_batch = false;
     while let Some(found) = walk.next().unwrap() {
         has_batch |= matches!(found, Found::Batch { fault: None, .. });
         let (at, until) = match found {
@@ -129,7 +134,8 @@ pub fn indexes(input: &[u8]) -> bool {
     let base = Offset(i64::from_be_bytes(*base));
     assert!(entries.as_chunks().0.iter().all(|it| segment::read_offset_entry(base, *it).0 >= base));
     assert!(entries.as_chunks().0.iter().all(|it| segment::read_time_entry(base, *it).1 >= base));
-    let ((disk, file), aborted) = (stored(&[]), Vec::from_iter(segment::entries(entries)));
+    let (disk, file) = stored(&[]);
+    let aborted = Vec::from_iter(segment::entries(entries));
     TxnIndex::empty(base).append(&*file, &aborted).unwrap().check(&*file).unwrap();
     assert!(segment::entries(&disk::read_file(&disk, FILE.as_ref()).unwrap()).eq(aborted));
     true

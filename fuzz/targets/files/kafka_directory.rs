@@ -21,7 +21,8 @@ const SEGMENT: &str = "00000000000000000000.log";
 pub fn segment(input: &[u8]) -> bool {
     let bytes = with_batch_crcs(input);
     let dir = directory([SEGMENT, "00000000000000000000-0000000000.checkpoint"], [&bytes, &bytes]);
-    let (mut end, mut offsets) = (Offset::ZERO, Offsets::default());
+    let mut end = Offset::ZERO;
+    let mut offsets = Offsets::default();
     let read = KafkaLog::open(dir.path()).unwrap().read(&mut |event| {
         if let Event::Batch(batch) = event {
             assert!(batch.header().base_offset >= end && batch.check_crc().is_ok());
@@ -50,7 +51,8 @@ pub fn offset(input: &[u8]) -> bool {
 }
 
 pub fn transaction(input: &[u8]) -> bool {
-    let (batch, mut ids) = (batch([parts(input)]).unwrap(), TransactionalIds::default());
+    let batch = batch([parts(input)]).unwrap();
+    let mut ids = TransactionalIds::default();
     records(SEGMENT.as_ref(), &batch, &mut |record| ids.apply(record)).is_ok() && !ids.all.is_empty()
 }
 

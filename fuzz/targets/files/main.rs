@@ -55,7 +55,8 @@ fn spool(input: &[u8]) -> bool {
 
 /// Corrects the checksum of each batch. A checksum that begins with a zero byte stays, so that damage occurs too.
 fn with_batch_crcs(input: &[u8]) -> Vec<u8> {
-    let (mut bytes, mut at) = (input.to_vec(), 0);
+    let mut bytes = input.to_vec();
+    let mut at = 0;
     while at < bytes.len() {
         let header = BatchHeader::parse(&bytes[at..]).ok().filter(|it| it.crc >> 24 != 0);
         let Some(batch) = header.and_then(|it| bytes.get_mut(at..at + it.length)) else {

@@ -25,7 +25,8 @@ pub fn offsets_file(input: &[u8]) -> bool {
 
 /// The input is the name of a new profile, and then the file. A change that leaves valid TOML must touch no other profile.
 pub fn profiles(input: &[u8]) -> bool {
-    let ([name, _], [_, content]) = (texts(input), parts(input));
+    let [name, _] = texts(input);
+    let [_, content] = parts(input);
     let Ok(mut file) = ProfileFile::read(file_with(content).path()) else { return false };
     let mut expected = file.names().unwrap();
     if file.add(&name, &[(name.clone(), name.clone())]).is_err() || file.set_current(Some(&name)).is_err() {

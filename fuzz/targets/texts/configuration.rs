@@ -21,7 +21,8 @@ pub fn properties(input: &[u8]) -> bool {
 
 /// The input names the setting, or its first bytes choose one.
 pub fn setting(input: &[u8]) -> bool {
-    let ([name, text], tables) = (texts(input), [BROKER, TOPIC, GROUP, CLIENT_METRICS]);
+    let [name, text] = texts(input);
+    let tables = [BROKER, TOPIC, GROUP, CLIENT_METRICS];
     let number = name.bytes().take(2).fold(0, |sum, byte| sum * 31 + usize::from(byte));
     let named = tables.iter().find_map(|table| Setting::find(table, &name));
     let setting = named.or_else(|| tables.into_iter().flatten().cycle().nth(number)).unwrap();

@@ -240,11 +240,9 @@ async fn a_refused_call_changes_nothing(store: &dyn GroupStore) {
     ] {
         let gone = GroupChange::DeleteMember { group: "there".into(), member_id: "member-001".into() };
         let changes = vec![put("new"), put_member("new", 1), gone, refused, put("newer")];
-        let (beside, refused, behind) = (
-            store.change_groups(vec![put("beside")]),
-            store.change_groups(changes),
-            store.change_groups(vec![put("behind")]),
-        );
+        let beside = store.change_groups(vec![put("beside")]);
+        let refused = store.change_groups(changes);
+        let behind = store.change_groups(vec![put("behind")]);
         assert_refused(&refused.await);
         beside.await.unwrap();
         behind.await.unwrap();
@@ -292,7 +290,8 @@ async fn large_groups_are_loaded_whole(store: &dyn GroupStore) {
         let row = GroupChange::PutGroup(group(&id, number));
         store.change_groups(vec![row, GroupChange::ReplaceMembers { group: id, members }]).await.unwrap();
     }
-    let (mut after, mut found): (Option<Arc<str>>, Vec<StoredGroup>) = (None, Vec::new());
+    let mut after: Option<Arc<str>> = None;
+    let mut found: Vec<StoredGroup> = Vec::new();
     loop {
         let page = store.load_groups(after.as_deref(), 100).await.unwrap();
         let Some(last) = page.last() else { break };

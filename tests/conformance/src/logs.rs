@@ -106,12 +106,14 @@ async fn appenders_share_a_log(store: &dyn Storage, user: &mut User, log: &Arc<d
         .map(|i| (user.start(log, batch(&format!("a{i}"), 1)), other.start(log, batch(&format!("b{i}"), 3))))
         .collect();
     let mut expected = Vec::new();
-    let (mut last_a, mut last_b) = (-1, -1);
+    let mut last_a = -1;
+    let mut last_b = -1;
     for (i, (a, b)) in tickets.into_iter().enumerate() {
         let (a, b) =
             (user.finish(a).await.unwrap().base_offset.0, other.finish(b).await.unwrap().base_offset.0);
         assert!(a > last_a && b > last_b, "each appender's order is kept");
-        (last_a, last_b) = (a, b);
+        last_a = a;
+        last_b = b;
         expected.extend([(a, 1, format!("a{i}")), (b, 3, format!("b{i}"))]);
     }
     expected.sort();

@@ -46,7 +46,8 @@ pub(super) async fn all(store: &dyn GroupStore, group: &str) -> Vec<OffsetRow> {
 }
 
 async fn pages(store: &dyn GroupStore, group: &str, max: usize) -> Vec<Vec<OffsetRow>> {
-    let (mut pages, mut from): (Vec<_>, Option<OffsetCursor>) = (Vec::new(), None);
+    let mut pages: Vec<_> = Vec::new();
+    let mut from: Option<OffsetCursor> = None;
     loop {
         let page = store.read_offset_page(group, from, max).await.unwrap();
         assert!(page.rows.len() <= max, "a page of {} is longer than {max}", page.rows.len());
@@ -143,11 +144,9 @@ async fn the_last_commit_counts(store: &dyn GroupStore) {
 
 async fn a_refused_commit_changes_nothing(store: &dyn GroupStore) {
     store.commit_offsets("group", vec![row(1, 0, 1)]).await.unwrap();
-    let (beside, refused, behind) = (
-        store.commit_offsets("group", vec![row(1, 1, 1)]),
-        store.commit_offsets("group", vec![row(1, 0, 2), row(2, -1, 2), row(1, 3, 2)]),
-        store.commit_offsets("group", vec![row(1, 2, 1)]),
-    );
+    let beside = store.commit_offsets("group", vec![row(1, 1, 1)]);
+    let refused = store.commit_offsets("group", vec![row(1, 0, 2), row(2, -1, 2), row(1, 3, 2)]);
+    let behind = store.commit_offsets("group", vec![row(1, 2, 1)]);
     let nobody = store.commit_offsets("nobody", vec![row(1, i32::MIN, 2)]);
     assert_refused(&refused.await);
     assert_refused(&nobody.await);
@@ -314,7 +313,9 @@ async fn expiry_goes_step_by_step(store: &dyn GroupStore) {
         }
         store.commit_offsets(&format!("group-{number}"), rows).await.unwrap();
     }
-    let (mut found, mut after, mut steps): (Vec<Arc<str>>, Option<Arc<str>>, u32) = (Vec::new(), None, 0);
+    let mut found: Vec<Arc<str>> = Vec::new();
+    let mut after: Option<Arc<str>> = None;
+    let mut steps: u32 = 0;
     loop {
         let step = store.groups_with_expired_offsets(expiry, after.as_deref(), 3).await.unwrap();
         assert!(step.groups.len() <= 3);

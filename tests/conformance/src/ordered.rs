@@ -20,7 +20,8 @@ pub async fn create_ordered(
     ordered: u8,
     view: u8,
 ) -> Result<[TopicRow; 2], CreateTopicError> {
-    let (ordered, view) = (topic(ordered, 2), topic(view, 1));
+    let ordered = topic(ordered, 2);
+    let view = topic(view, 1);
     let naming = |new: &NewTopic, setting: &str, other: &NewTopic| NewTopic {
         settings: [(setting.into(), other.name.clone())].into(),
         ..new.clone()
@@ -133,7 +134,8 @@ async fn small_batches_do_not_overtake_large_ones(user: &mut User, logs: &Ordere
 }
 
 async fn stamps_and_markers_reach_the_view(store: &dyn Storage, user: &mut User, logs: &Ordered) {
-    let (first, now) = (logs.view.bounds().high_watermark, TimestampMs(CREATED.0 + 5));
+    let first = logs.view.bounds().high_watermark;
+    let now = TimestampMs(CREATED.0 + 5);
     let stamped = logs.produced(batch_of((2, 0), 0, 1), Stamp::AppendTime(now));
     let ticket = user.appender.append(logs.partitions[0].clone(), stamped);
     user.finish(ticket).await.unwrap();

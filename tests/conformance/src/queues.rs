@@ -8,7 +8,8 @@ use ottla_storage::{
 
 fn row(group: &str, topic: u8, version: i64) -> ShareRow {
     let partition = OffsetKey { topic: TopicId([topic; 16]), partition: PartitionIndex(3) };
-    let (key, log) = (ShareKey { group: group.into(), partition }, (Offset(1), Offset(9)));
+    let key = ShareKey { group: group.into(), partition };
+    let log = (Offset(1), Offset(9));
     ShareRow { key, version, start: Offset(version), finished: 2, log, state: vec![0, 255].into() }
 }
 
@@ -27,7 +28,8 @@ async fn shares(store: &dyn GroupStore) {
         async |new: ShareRow, version| store.claim_share(new.key.clone(), version, Some(new)).await.unwrap();
     assert_eq!(claim(row("q", 1, 5), 5).await, None, "only a share group gets rows");
     assert_eq!(claim(row("", 2, 5), 5).await, Some(row("", 2, 5)));
-    let (kind, state) = (GroupKind::Share, "{}".into());
+    let kind = GroupKind::Share;
+    let state = "{}".into();
     let group =
         GroupRow { id: "q".into(), kind, epoch: 1, protocol_type: "share".into(), state, empty_since: None };
     drop(store.change_groups(vec![GroupChange::PutGroup(group.clone())]));
@@ -40,7 +42,8 @@ async fn shares(store: &dyn GroupStore) {
     assert_eq!(claim(row("q", 1, 0), 20).await, Some(ShareRow { version: 20, ..row("q", 1, 6) }));
     let fenced = vec![QueueChange::Reset(row("q", 3, 1)), QueueChange::Advance(row("q", 1, 7))];
     assert!(matches!(store.change_queues(fenced).await, Err(StateStoreError::Refused(_))));
-    let (noted, log) = (row("q", 2, 1), (Offset(4), Offset(12)));
+    let noted = row("q", 2, 1);
+    let log = (Offset(4), Offset(12));
     let changes = [
         QueueChange::Advance(row("q", 1, 21)),
         QueueChange::Reset(noted.clone()),
@@ -101,7 +104,8 @@ async fn routes(store: &dyn GroupStore) {
     assert_eq!(store.routes().await.unwrap(), [summary(&late, 1, 4, 30)]);
 
     let [other, renamed] = ["x\0", "y"].map(|it| Route { source: it.into(), ..late.clone() });
-    let (numbers, add) = (due(&late, 30, 0).await.0, QueueChange::Add(other.to_row(), records[1..2].into()));
+    let numbers = due(&late, 30, 0).await.0;
+    let add = QueueChange::Add(other.to_row(), records[1..2].into());
     let changes = vec![
         add.clone(),
         QueueChange::Rename(late.to_row(), renamed.to_row()),
@@ -118,7 +122,8 @@ async fn routes(store: &dyn GroupStore) {
 }
 
 async fn commits(store: &dyn GroupStore) {
-    let (key, time) = (row("g", 77, 0).key.partition, TimestampMs(5));
+    let key = row("g", 77, 0).key.partition;
+    let time = TimestampMs(5);
     let route = Route { source: "marked".into(), destination: Destination::Cancelled };
     let commit = |expected: Option<(i64, &str)>, offset| {
         let row = OffsetRow {

@@ -81,7 +81,8 @@ pub async fn security(store: &dyn SecurityStore) {
 /// Checks the mark of a new store.
 pub async fn access_mark(store: &dyn SecurityStore) {
     assert_eq!(store.access_mark().await.unwrap(), None);
-    let (open, secured) = (AccessMark::Open, AccessMark::Secured { config: "/a b.toml".into() });
+    let open = AccessMark::Open;
+    let secured = AccessMark::Secured { config: "/a b.toml".into() };
     for (mark, if_marked, expected) in [
         (&open, IfMarked::Keep, &open),
         (&secured, IfMarked::Replace, &secured),

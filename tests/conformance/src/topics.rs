@@ -69,7 +69,8 @@ async fn names_of_live_topics_are_unique(store: &dyn TopicStore) {
 
 /// Changes topic 3. Returns the log ids used so far.
 async fn topics_change(store: &dyn TopicStore, mut used: HashSet<LogId>) -> HashSet<LogId> {
-    let (three, unknown) = (topic(3, 1).id, topic(7, 1).id);
+    let three = topic(3, 1).id;
+    let unknown = topic(7, 1).id;
     let settings: BTreeMap<String, String> = [("retention.ms".into(), "7".into())].into();
     assert!(!store.set_settings(unknown, settings.clone(), u64::MAX).await.unwrap());
     assert_eq!(store.add_partitions(unknown, 5).await.unwrap(), None);

@@ -68,7 +68,8 @@ static BROKERS: LazyLock<(Authority, [TestBroker; 3])> = LazyLock::new(|| {
 /// Runs one connection. Returns the number of responses.
 pub fn check_connection(data: &[u8]) -> usize {
     let [listener, piece, sent @ ..] = data else { return 0 };
-    let (listener, piece) = (listener % 4, if *piece == 0 { usize::MAX } else { usize::from(*piece) });
+    let listener = listener % 4;
+    let piece = if *piece == 0 { usize::MAX } else { usize::from(*piece) };
     let (authority, brokers) = &*BROKERS;
     let address = brokers[usize::from(listener.min(SASL_IN_TLS))].address();
     let received = if listener == SASL_IN_TLS {

@@ -128,7 +128,8 @@ pub use with_messages;
 pub fn check_request(data: &[u8]) {
     let frame = Bytes::copy_from_slice(data);
     let Ok(RequestFrame { header, body, .. }) = RequestFrame::decode(&frame) else { return };
-    let (key, version) = (header.api_key, header.api_version);
+    let key = header.api_key;
+    let version = header.api_version;
     let header_version = key.request_header_version(version).expect("a header was read");
     let mut reader = Reader::new(&frame);
     let again = check_message::<RequestHeader>(&mut reader, header_version);
@@ -148,7 +149,8 @@ pub fn check_request(data: &[u8]) {
 /// Reads `data` as a key, a version, and the frame of a response, without its length.
 pub fn check_response(data: &[u8]) {
     let [k1, k2, v1, v2, frame @ ..] = data else { return };
-    let (key, version) = (ApiKey(i16::from_be_bytes([*k1, *k2])), i16::from_be_bytes([*v1, *v2]));
+    let key = ApiKey(i16::from_be_bytes([*k1, *k2]));
+    let version = i16::from_be_bytes([*v1, *v2]);
     let Some(header_version) = key.response_header_version(version) else { return };
     let frame = Bytes::copy_from_slice(frame);
     let mut reader = reader(&frame);

@@ -133,7 +133,8 @@ pub fn upgrade(packet: v3::Packet) -> v5::Packet {
 /// The outcome must not depend on where the reads end.
 fn check_frames(data: &[u8]) {
     let decode = |step: usize| {
-        let (mut decoder, mut payload) = (Decoder::default(), Vec::new());
+        let mut decoder = Decoder::default();
+        let mut payload = Vec::new();
         for piece in data.to_vec().chunks_mut(step) {
             let len = decoder.decode(piece)?;
             payload.extend_from_slice(&piece[..len]);
@@ -236,7 +237,8 @@ fn assert_same_message(ours: &Publish<'_>, theirs: &v5::Publish) {
     );
     assert_eq!(ours.qos as u8, theirs.qos_pid.qos() as u8);
     assert_eq!(ours.id, theirs.qos_pid.pid().map_or(0, Pid::value));
-    let (ours, theirs) = (&ours.properties, &theirs.properties);
+    let ours = &ours.properties;
+    let theirs = &theirs.properties;
     assert_eq!(ours.is_utf8, theirs.payload_is_utf8);
     assert_eq!((ours.message_expiry, ours.topic_alias), (theirs.message_expiry_interval, theirs.topic_alias));
     assert_eq!(ours.content_type, theirs.content_type.as_deref());
@@ -251,7 +253,8 @@ fn assert_same_user_properties(ours: &Properties<'_>, theirs: &[v5::UserProperty
 
 /// Subscribes with each filter, or unsubscribes if it comes again. Looks up each name.
 fn check_filters(words: &[&str]) {
-    let (mut tree, mut filters) = (FilterTree::<&str, ()>::default(), Vec::<&str>::new());
+    let mut tree = FilterTree::<&str, ()>::default();
+    let mut filters = Vec::<&str>::new();
     for &word in words {
         black_box(names::split_shared(word));
         if names::is_name(word) {

@@ -35,7 +35,9 @@ impl Allowance {
         for at in (0..len).step_by(OPERATION_BYTES) {
             let next = self.slice + Duration::from_secs(1) / SLICES_PER_SECOND;
             if now >= next || self.operations >= self.operations_max || self.bytes >= self.bytes_max {
-                (self.slice, self.operations, self.bytes) = (next.max(now), 0, 0);
+                self.slice = next.max(now);
+                self.operations = 0;
+                self.bytes = 0;
             }
             self.operations += 1;
             self.bytes += OPERATION_BYTES.min(len - at);

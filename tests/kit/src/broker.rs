@@ -98,7 +98,8 @@ impl Setup<'_> {
             authenticates: false,
         };
         let mqtt = self.mqtt.iter().map(|_| {
-            let (socket, tls) = (free().expect("a port is free"), self.tls.clone());
+            let socket = free().expect("a port is free");
+            let tls = self.tls.clone();
             let address = socket.local_addr().expect("a listener has an address");
             let requires_password = !self.security.mechanisms.is_empty();
             let shown =

@@ -181,7 +181,8 @@ impl SimBucket {
         if is_refused || is_full || self.link.lock().is_down {
             return Err(refusal);
         }
-        let (contents, key) = (self.contents.clone(), key.to_owned());
+        let contents = self.contents.clone();
+        let key = key.to_owned();
         let apply = move || call(&mut contents.lock(), key);
         if self.random.next_u64() % 100 >= self.link.lock().faulty_percent {
             return Ok(apply());

@@ -108,7 +108,9 @@ impl Ledger {
         file.flush()?;
         let mut file = file.get_ref();
         file.rewind()?;
-        let (mut reader, mut entries, mut entry) = (BufReader::new(file), Vec::new(), [0; ENTRY_BYTES]);
+        let mut reader = BufReader::new(file);
+        let mut entries = Vec::new();
+        let mut entry = [0; ENTRY_BYTES];
         loop {
             match reader.read_exact(&mut entry) {
                 Ok(()) => {}
@@ -120,7 +122,8 @@ impl Ledger {
                 bytes.copy_from_slice(&entry[at..at + 8]);
                 u64::from_le_bytes(bytes)
             };
-            let (head, offset) = (number(0), number(16) as i64);
+            let head = number(0);
+            let offset = number(16) as i64;
             let id = RecordId { partition: (head >> 8) as i32, number: number(8) };
             entries.push((id, Outcome::of_numbers(head & 0xff, offset)?));
         }

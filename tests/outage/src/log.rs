@@ -60,7 +60,8 @@ impl Subscriber for Counting {
             *ANSWERED_AGAIN.lock() = Some(now);
         }
         let since = BEGAN.get().map_or(0.0, |began| (now - *began).as_secs_f64());
-        let (level, target) = (event.metadata().level(), event.metadata().target());
+        let level = event.metadata().level();
+        let target = event.metadata().target();
         eprintln!("{since:8.3} {level} {target}:{}", line.0);
     }
 

@@ -107,7 +107,8 @@ impl Meter {
     pub fn watch(&self, samples: Option<&Path>, runtime: &Runtime) -> Result<Watching> {
         let file = samples.map(|path| File::create(path).doing(path.display())).transpose()?;
         let seen = Arc::new(Mutex::new(Seen { file: file.map(BufWriter::new), most: Sample::default() }));
-        let (meter, watched) = (self.clone(), seen.clone());
+        let meter = self.clone();
+        let watched = seen.clone();
         let task = runtime.spawn(async move {
             let mut ticks = interval(Duration::from_secs(1));
             loop {

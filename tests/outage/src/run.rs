@@ -59,7 +59,8 @@ pub fn run(options: &Options, others: &[OtherClient]) -> Result<Verdict> {
     log::start()?;
     let mut brokers = Brokers::start(options)?;
     // As by default, the client has its own thread. This way, its tasks can be counted.
-    let (own, main) = (runtime("client")?, runtime("load")?);
+    let own = runtime("client")?;
+    let main = runtime("load")?;
     let client = connect(options, others, &brokers, &own)?;
     if let (BrokerKind::Ottla, Client::Ottla(kafka)) = (options.brokers, &client) {
         let topic = NewTopic::new(TOPIC).partitions(PARTITIONS);
@@ -118,7 +119,8 @@ fn watch(
     wait(LAST_WORDS);
     let dead = (meter.sample(), delivered(&reports), Instant::now());
     wait(options.dead - LAST_WORDS);
-    let (still_dead, meanwhile_took) = (meter.sample(), dead.2.elapsed());
+    let still_dead = meter.sample();
+    let meanwhile_took = dead.2.elapsed();
     let meanwhile = delivered(&reports).iter().zip(dead.1).map(|(now, then)| now - then).collect();
     let back = brokers.come_back()?;
     reports.are_back(back);
@@ -209,7 +211,9 @@ fn limit_process(verdict: &mut Verdict, options: &Options, measured: &Measuremen
     // If a broker is unreachable at its advertised address, the client also tries the bootstrap addresses.
     let spare = u64::from(options.brokers.count());
     for (what, of) in figures {
-        let (before, after, most) = (of(&measured.before), of(&measured.after), of(&measured.most));
+        let before = of(&measured.before);
+        let after = of(&measured.after);
+        let most = of(&measured.most);
         verdict.limit(
             format!("no more {what} at the end than before, and at most {spare} more in between"),
             after <= before && most <= before + spare,

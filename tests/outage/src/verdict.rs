@@ -20,13 +20,15 @@ struct Finding {
 impl Verdict {
     /// Adds a limit, whether it was kept, and the measured value.
     pub fn limit(&mut self, limit: impl Into<String>, is_kept: bool, reached: impl Into<String>) {
-        let (limit, reached) = (limit.into(), reached.into());
+        let limit = limit.into();
+        let reached = reached.into();
         self.findings.push(Finding { is_kept, is_about_speed: false, limit, reached });
     }
 
     /// Adds a limit that a busy machine may miss. The verdict then marks it with `SLOW` instead of `NOT`.
     pub fn speed_limit(&mut self, limit: impl Into<String>, is_kept: bool, reached: impl Into<String>) {
-        let (limit, reached) = (limit.into(), reached.into());
+        let limit = limit.into();
+        let reached = reached.into();
         self.findings.push(Finding { is_kept, is_about_speed: true, limit, reached });
     }
 

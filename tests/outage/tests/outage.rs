@@ -23,7 +23,8 @@ fn check(how: &str, brokers: &str) {
     // The timeouts are short enough for requests to time out and records to fail during the outage.
     command.args(["--request-timeout", "2", "--delivery-timeout", "3"]);
     let run = command.output().expect("the program starts");
-    let (told, log) = (String::from_utf8_lossy(&run.stdout), String::from_utf8_lossy(&run.stderr));
+    let told = String::from_utf8_lossy(&run.stdout);
+    let log = String::from_utf8_lossy(&run.stderr);
     assert!(
         run.status.success() || (!checks_times() && is_only_slow(&told)),
         "{how}, {brokers}:\n{log}\n{told}"

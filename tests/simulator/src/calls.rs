@@ -77,7 +77,8 @@ replace! {
 
     // The original takes any number of arguments. On x86-64 and AArch64, callers pass them like fixed ones.
     fn syscall(call: c_long, a: usize, b: usize, c: usize, d: usize, e: usize, f: usize) -> c_long {
-        let (timeout, is_futex) = (d as *const timespec, call == libc::SYS_futex);
+        let timeout = d as *const timespec;
+        let is_futex = call == libc::SYS_futex;
         match b as c_int & libc::FUTEX_CMD_MASK {
             libc::FUTEX_WAKE if is_futex => {
                 let woken = scheduler::wake(a, c as u32 as usize);

@@ -148,7 +148,9 @@ pub(crate) fn wait(wait: Wait, deadline: Option<Duration>) -> bool {
     let own = OWN.get().expect("the thread is simulated");
     let mut scheduler = lock();
     let thread = scheduler.find(own);
-    (thread.wait, thread.deadline, thread.has_timed_out) = (wait, deadline, false);
+    thread.wait = wait;
+    thread.deadline = deadline;
+    thread.has_timed_out = false;
     let next = scheduler.choose();
     drop(scheduler);
     if !ptr::eq(next, own) {
@@ -201,7 +203,8 @@ impl Scheduler {
         }
         for thread in &mut self.threads {
             if !is_ready(&&*thread) && thread.deadline.is_some_and(|deadline| deadline <= self.now) {
-                (thread.wait, thread.has_timed_out) = (Wait::Nothing, true);
+                thread.wait = Wait::Nothing;
+                thread.has_timed_out = true;
             }
         }
         let choice = self.random() as usize % self.threads.iter().filter(is_ready).count();

@@ -139,7 +139,8 @@ unsafe fn as_ipv4(
     len: *mut socklen_t,
     call: impl FnOnce(*mut sockaddr, *mut socklen_t) -> c_int,
 ) -> c_int {
-    let (mut name, mut name_bytes) = (LocalName::default(), NAME_BYTES);
+    let mut name = LocalName::default();
+    let mut name_bytes = NAME_BYTES;
     let result = call((&raw mut name).cast(), &mut name_bytes);
     // SAFETY: the caller gives space for `len` bytes, or no address at all.
     unsafe {
@@ -189,7 +190,8 @@ fn blocks(file: c_int) -> bool {
 fn deadline(file: c_int, timeout_option: c_int) -> Option<Duration> {
     // SAFETY: a time is valid when it is zero, and has the given size.
     let time = unsafe {
-        let (mut time, mut len) = (mem::zeroed::<libc::timeval>(), size_of::<libc::timeval>() as socklen_t);
+        let mut time = mem::zeroed::<libc::timeval>();
+        let mut len = size_of::<libc::timeval>() as socklen_t;
         libc::getsockopt(file, libc::SOL_SOCKET, timeout_option, (&raw mut time).cast(), &mut len);
         Duration::new(time.tv_sec.unsigned_abs(), time.tv_usec as u32 * 1000)
     };

@@ -50,7 +50,8 @@ pub async fn topics(load: Rc<Load>, mut random: Rng) -> Result<()> {
         if load.is_paused.get() {
             continue;
         }
-        let (client, name) = (load.client()?, format!("brief-{:x}", random.u64(..)));
+        let client = load.client()?;
+        let name = format!("brief-{:x}", random.u64(..));
         load.has_extra_topic.set(true);
         let is_used =
             load.attempt("topics created", use_topic(&client, &name, random.i32(1..=8))).await.is_some();

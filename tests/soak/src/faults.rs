@@ -132,7 +132,8 @@ async fn start_again(broker: &Broker<'_>, load: &Load, random: &mut Rng) -> Resu
 
 /// Fills the disk, and raises the load until the broker notices. A low load would fit into the files that it has allocated.
 async fn await_full(broker: &Broker<'_>, load: &Load) -> Result<()> {
-    let (interval, end) = (load.interval.replace(Duration::from_millis(50)), Instant::now() + 2 * PATIENCE);
+    let interval = load.interval.replace(Duration::from_millis(50));
+    let end = Instant::now() + 2 * PATIENCE;
     while load.uses_http && !http::get(load.any_http(), "/metrics").await?.contains("\nottla_disk_full 1") {
         ensure!(Instant::now() < end, "the broker does not report the full disk");
         keep_full(broker, Duration::from_millis(500)).await?;

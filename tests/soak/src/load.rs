@@ -99,7 +99,9 @@ impl Load {
             if !matches!(workload.kind, Kind::Mqtt(_)) {
                 tasks.spawn_local(readers::read(self.clone(), workload.clone()));
             }
-            let (load, workload, random) = (self.clone(), workload.clone(), random.fork());
+            let load = self.clone();
+            let workload = workload.clone();
+            let random = random.fork();
             match workload.kind {
                 Kind::Transactional => continue,
                 Kind::Http => tasks.spawn_local(search::write(load, workload, random)),
@@ -216,6 +218,8 @@ impl Load {
 }
 
 fn stuck(workload: &Workload) -> String {
-    let (sent, acknowledged, read) = (workload.sent.get(), workload.acknowledged.get(), workload.read.get());
+    let sent = workload.sent.get();
+    let acknowledged = workload.acknowledged.get();
+    let read = workload.read.get();
     format!("topic {} is stuck at {sent} sent, {acknowledged} acknowledged and {read} read", workload.topic)
 }

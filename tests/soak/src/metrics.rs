@@ -50,7 +50,8 @@ impl Scrape {
         gauge("process_resident_memory_bytes", resident * 4 / 5..=resident * 6 / 5)?;
         gauge(r#"ottla_connections{protocol="PLAINTEXT"}"#, topics..=descriptors)?;
         for (index, workload) in workloads.iter().enumerate() {
-            let (topic, size) = (workload.topic, workload.size as u64);
+            let topic = workload.topic;
+            let size = workload.size as u64;
             let least = self.acknowledged[index] - earlier.acknowledged[index];
             // Aborted and repeated records count too.
             let most = if workload.kind == Kind::Transactional || workload.has_repeats() {

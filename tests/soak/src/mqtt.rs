@@ -119,18 +119,21 @@ impl Devices {
     }
 
     fn drop_connections(&mut self) {
-        (self.publisher.client, self.subscriber.client) = (None, None);
+        self.publisher.client = None;
+        self.subscriber.client = None;
     }
 
     fn publish(&mut self) -> Result<()> {
         // A packet id comes again soon, so a message is lost if the broker keeps its id for too long.
-        let (client, id) = (self.publisher.connect()?, (self.published % 3) as u16 + 1);
+        let client = self.publisher.connect()?;
+        let id = (self.published % 3) as u16 + 1;
         if self.step != PublishStep::Stored {
             let topic = format!("{}/{}", self.prefix, self.published % TOPICS);
             let message = Message::retained(&topic, value(self.published, self.size), self.qos);
             client.send_message(&Message { id, is_duplicate: self.step == PublishStep::Sent, ..message });
             self.step = PublishStep::Sent;
-            let (answer, expected) = (next_packet(client)?, if self.qos == 1 { PUBACK } else { PUBREC });
+            let answer = next_packet(client)?;
+            let expected = if self.qos == 1 { PUBACK } else { PUBREC };
             ensure!(answer == Got::Ack(expected, id, 0), "PUBLISH got {answer:?}");
             self.step = PublishStep::Stored;
         }
@@ -139,7 +142,8 @@ impl Devices {
             let answer = next_packet(client)?;
             ensure!(matches!(answer, Got::Ack(PUBCOMP, it, _) if it == id), "PUBREL got {answer:?}");
         }
-        (self.published, self.step) = (self.published + 1, PublishStep::Unsent);
+        self.published += 1;
+        self.step = PublishStep::Unsent;
         Ok(())
     }
 

@@ -21,7 +21,8 @@ pub async fn follow(load: &Load, workload: &Workload) -> Result<()> {
     let mut expected = Vec::from_iter(0..PARTITIONS);
     loop {
         let record = consumer.recv().await?;
-        let (number, partition) = (number(record.value(), workload.size)?, record.partition() as usize);
+        let number = number(record.value(), workload.size)?;
+        let partition = record.partition() as usize;
         if &**record.topic() == VIEW {
             view.read(number, 0)?;
         } else {

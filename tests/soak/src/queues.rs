@@ -78,7 +78,8 @@ impl Queue<'_> {
                 load.client()?.consumer().group_id(workload.topic).subscribe_shared([workload.topic])?;
             let end = Instant::now() + MEMBER_LIFE;
             while let Ok(first) = timeout_at(end, member.recv()).await {
-                let (mut next, mut accepted) = (Some(first?), Vec::new());
+                let mut next = Some(first?);
+                let mut accepted = Vec::new();
                 while let Some(record) = next {
                     let number = self.check(record.value())?;
                     match number % 100 {

@@ -72,7 +72,8 @@ impl Resources {
     pub fn check(&self) -> Result<()> {
         ensure!(self.peak.anonymous <= BUDGET + OVERHEAD_BYTES, "memory exceeded the budget: {}", self.peak);
         if self.samples.len() >= SAMPLES_MIN {
-            let (early, late) = (self.median_of_quarter(1), self.median_of_quarter(3));
+            let early = self.median_of_quarter(1);
+            let late = self.median_of_quarter(3);
             ensure!(
                 late.anonymous <= early.anonymous + GROWTH_BYTES_MAX,
                 "memory grows: from {early} to {late}"

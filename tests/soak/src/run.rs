@@ -37,7 +37,8 @@ const INTENDED_CONDITIONS: [&str; 2] = ["condition=refused-schema", "condition=q
 
 /// Performs a run and prints its summary. Returns whether it has passed.
 pub async fn run(options: &Options) -> Result<bool> {
-    let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
     let storage = Storage::new(options)?;
     let brokers = Broker::all(options, &storage)?;
     let load = Load::new(options, brokers.iter().map(|it| it.addresses).collect());
@@ -162,7 +163,8 @@ impl Run<'_> {
     async fn check_health(&self, earlier_lines: &[usize]) -> Result<()> {
         self.load.interval.set(self.load.scaled(Duration::from_millis(25)).min(INTERVAL_MAX));
         sleep((self.length() / 20).max(HEALTHY_TIME_MIN)).await;
-        let (admin, report) = (self.load.client()?.admin(), &self.load.report);
+        let admin = self.load.client()?.admin();
+        let report = &self.load.report;
         for broker in admin.describe_cluster().await?.brokers {
             // This call repeats all measurements.
             let answer = admin.operate(broker.id, r#""conditions""#.into()).await?.unwrap_or_default();
@@ -215,7 +217,8 @@ impl Run<'_> {
     }
 
     async fn survive(&mut self, fault: Fault) -> Result<()> {
-        let (load, broker) = (self.load, &self.brokers[self.random.usize(..self.brokers.len())]);
+        let load = self.load;
+        let broker = &self.brokers[self.random.usize(..self.brokers.len())];
         let target = match fault {
             Fault::PostgresRestart | Fault::BucketRestart => String::new(),
             _ => format!(" for broker {}", broker.id),
@@ -257,7 +260,8 @@ impl Run<'_> {
     }
 
     async fn scrape(&self) -> Result<Scrape> {
-        let (mut text, mut samples) = (String::new(), Vec::new());
+        let mut text = String::new();
+        let mut samples = Vec::new();
         for broker in self.brokers {
             text += &http::get(broker.addresses.http, "/metrics").await?;
             samples.push(sample(broker)?);

@@ -35,7 +35,8 @@ pub async fn write(load: Rc<Load>, workload: Rc<Workload>, mut random: Rng) -> R
         let matches = offsets.into_iter().zip(numbers).filter(|(_, number)| key(*number).contains('7'));
         let expected = Vec::from_iter(matches.map(|(offset, number)| (offset, value(&workload, number))));
         if found != expected {
-            let (found, expected) = (found.len(), expected.len());
+            let found = found.len();
+            let expected = expected.len();
             load.report
                 .check(Err(anyhow!("the {found} results of {query} differ from the {expected} expected")));
         }
@@ -54,7 +55,8 @@ async fn produce(load: &Load, workload: &Workload, path: &str, numbers: Range<u6
 
 /// Returns the offset and the value of each match.
 async fn search(load: &Load, query: &str) -> Result<Vec<(u64, Value)>> {
-    let (mut found, mut line) = (Vec::new(), Value::Null);
+    let mut found = Vec::new();
+    let mut line = Value::Null;
     for text in http::get(load.any_http(), query).await?.lines() {
         line = text.parse()?;
         if line["type"] == "record" {

@@ -30,8 +30,10 @@ impl Storage {
         if !options.cluster {
             return Ok(Self::Disk(Disk::mount()?));
         }
-        let (postgres, s3) = (PostgresServer::start(), S3Server::start());
-        let (database, bucket) = (postgres.create_database(), s3.new_url());
+        let postgres = PostgresServer::start();
+        let s3 = S3Server::start();
+        let database = postgres.create_database();
+        let bucket = s3.new_url();
         Ok(Self::Servers(Box::new(Servers { postgres: postgres.into(), s3: s3.into(), database, bucket })))
     }
 

@@ -43,7 +43,8 @@ static PRODUCER_IDS: AtomicI64 = AtomicI64::new(1000);
 /// treats a broker without Produce 0 as older than 0.10.
 pub fn api_versions() -> ApiVersionsResponse {
     fn entry<R: Request>() -> ApiVersion {
-        let (min_version, max_version) = (*R::VERSIONS.start(), *R::VERSIONS.end());
+        let min_version = *R::VERSIONS.start();
+        let max_version = *R::VERSIONS.end();
         ApiVersion { api_key: R::API_KEY, min_version, max_version, ..Default::default() }
     }
     let api_keys = vec![
@@ -138,7 +139,8 @@ pub fn produce(topics: &Topics, frame: &RequestFrame) -> Result<Option<ProduceRe
             }
         };
         let partition_responses = asked.partition_data.into_iter().map(append).collect();
-        let (name, topic_id) = (asked.name, asked.topic_id);
+        let name = asked.name;
+        let topic_id = asked.topic_id;
         responses.push(TopicProduceResponse { name, topic_id, partition_responses, ..Default::default() });
     }
     Ok((request.acks != 0).then(|| ProduceResponse { responses, ..Default::default() }))
@@ -181,7 +183,8 @@ pub fn fetch(topics: &Topics, request: FetchRequest) -> FetchResponse {
                 ..Default::default()
             });
         }
-        let (topic, topic_id) = (asked.topic, asked.topic_id);
+        let topic = asked.topic;
+        let topic_id = asked.topic_id;
         responses.push(FetchableTopicResponse { topic, topic_id, partitions, ..Default::default() });
     }
     if empty {

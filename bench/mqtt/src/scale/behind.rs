@@ -20,7 +20,8 @@ pub fn measure(options: &Options, figures: &mut Figures<'_>) -> Result<()> {
         figures.time(&format!("{name}: CPU time for one session"), one);
         let all = with_ottla(options, |broker| catch_up(broker, &log, SESSIONS))?;
         figures.time(&format!("{name}: CPU time for {SESSIONS} sessions"), all);
-        let (ratio, target) = (all.div_duration_f64(one), format!("≤ {RATIO_MAX}x"));
+        let ratio = all.div_duration_f64(one);
+        let target = format!("≤ {RATIO_MAX}x");
         figures.with_target(&format!("{name}: ratio"), &format!("{ratio:.2}x"), &target, ratio <= RATIO_MAX);
     }
     Ok(())

@@ -52,7 +52,8 @@ pub fn publish(broker: SocketAddr, messages: impl IntoIterator<Item = Message>) 
     let mut messages = messages.into_iter().zip((0..).map(packet_id)).peekable();
     while messages.peek().is_some() {
         system::check_interrupt()?;
-        let (mut packets, mut answers) = (Vec::new(), Vec::new());
+        let mut packets = Vec::new();
+        let mut answers = Vec::new();
         for (message, id) in messages.by_ref().take(WINDOW) {
             message.encode(id, &mut packets);
             answers.push([wire::PUBACK, 2, id[0], id[1]]);
@@ -114,7 +115,8 @@ impl Inbox {
             0 => return Err("the broker closed a connection".into()),
             count => self.input.extend_from_slice(&buffer[..count]),
         }
-        let (mut bytes, mut answers) = (&self.input[..], Vec::new());
+        let mut bytes = &self.input[..];
+        let mut answers = Vec::new();
         while let Some(packet) = Packet::take(&mut bytes) {
             let (id, message) = Message::decode(&packet)?;
             self.arrived.push_back(message);

@@ -42,9 +42,12 @@ fn connect_packet(index: usize) -> Vec<u8> {
 
 /// Connects without waiting for answers. Returns each device's accepted attempt, and the number of refusals.
 fn connect_at_once(broker: SocketAddr, count: usize) -> Result<(Vec<Attempt>, usize)> {
-    let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(1024));
+    let mut poll = Poll::new()?;
+    let mut events = Events::with_capacity(1024);
     let mut attempts: Vec<Option<Attempt>> = (0..count).map(|_| None).collect();
-    let (mut accepted, mut refusals, mut last_progress) = (0, 0, Instant::now());
+    let mut accepted = 0;
+    let mut refusals = 0;
+    let mut last_progress = Instant::now();
     let mut due: VecDeque<_> = (0..count).map(|index| (last_progress, index)).collect();
     while accepted < count {
         system::check_interrupt()?;
@@ -64,14 +67,16 @@ fn connect_at_once(broker: SocketAddr, count: usize) -> Result<(Vec<Attempt>, us
             match attempt.advance() {
                 Ok([wire::CONNACK, 2, 1, 0]) => {
                     poll.registry().deregister(&mut attempt.socket)?;
-                    (accepted, last_progress) = (accepted + 1, Instant::now());
+                    accepted += 1;
+                    last_progress = Instant::now();
                 }
                 Ok([wire::CONNACK, 2, 0, 0]) => {
                     return Err(format!("device{index} has lost its session").into());
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Ok(_) | Err(_) => {
-                    (attempts[index], refusals) = (None, refusals + 1);
+                    attempts[index] = None;
+                    refusals += 1;
                     due.push_back((Instant::now() + RETRY_DELAY, index));
                 }
             }

@@ -49,14 +49,16 @@ fn read_update(broker: SocketAddr) -> Result<usize> {
         return Ok(0);
     }
     // A broker that is still behind with the retained messages sends the update as an ordinary message.
-    let (stale, update) = (first == first_message(UPDATED), Message { retain: false, ..update });
+    let stale = first == first_message(UPDATED);
+    let update = Message { retain: false, ..update };
     let got = if stale { inbox.next()? } else { first };
     if got == update { Ok(stale.into()) } else { Err(format!("expected {update:?}, got {got:?}").into()) }
 }
 
 /// A new subscriber must get the last message of each topic once, in any order.
 fn read_all(broker: SocketAddr) -> Result<()> {
-    let (mut inbox, mut seen) = (Inbox::new(subscriber(broker, "#")?), vec![false; TOPICS]);
+    let mut inbox = Inbox::new(subscriber(broker, "#")?);
+    let mut seen = vec![false; TOPICS];
     for count in 0..TOPICS {
         let got = inbox.next().map_err(|error| format!("after {count} retained messages: {error}"))?;
         let index = got.number % TOPICS;

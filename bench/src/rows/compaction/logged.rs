@@ -29,7 +29,8 @@ pub fn round(kind: Kind, log: &str, topic: &str) -> Option<Round> {
         Kind::Kafka | Kind::KafkaFlush => {
             // Kafka's "MB" are MiB. Its rate has more digits than its time.
             let (_, text) = log.split_once(&format!("cleaned log {topic}-0 "))?;
-            let (mib, before) = (f64::from(1 << 20), number_after(text, "Start size: ")?);
+            let mib = f64::from(1 << 20);
+            let before = number_after(text, "Start size: ")?;
             Some(Round {
                 bytes_before: before * mib,
                 bytes_after: number_after(text, "End size: ")? * mib,

@@ -38,7 +38,8 @@ pub fn speed(context: &Context, kind: Kind) -> Result<Figures> {
                 let before = Reading::take(context, broker)?;
                 let round = clean_all(context, broker, &topic)?;
                 let used = Reading::take(context, broker)?.since(before);
-                let (cpu, megabytes) = (used.broker_cpu, round.bytes_before / 1e6);
+                let cpu = used.broker_cpu;
+                let megabytes = round.bytes_before / 1e6;
                 figures.set_threads(prefix, &used, round.seconds, 0.0, round.bytes_before);
                 let mut set = |name: &str, value| figures.set(format!("{prefix}{name}"), value);
                 set(&format!("round_{number}.mb_per_s"), megabytes / round.seconds);

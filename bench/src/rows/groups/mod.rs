@@ -124,7 +124,8 @@ fn heartbeats(calls: &mut Calls<'_>, created: &Created, time: Duration) -> Resul
     let started = Instant::now();
     let due = |number: usize| HEARTBEAT_INTERVAL.mul_f64(number as f64 / members as f64);
     let mut latency = latencies();
-    let (mut sent, mut answered) = (0, 0);
+    let mut sent = 0;
+    let mut answered = 0;
     loop {
         while due(sent) <= started.elapsed() && due(sent) < time {
             let member = sent % members;
@@ -192,7 +193,8 @@ fn ask(
         }
         for answer in calls.wait(deadline)? {
             under_way -= 1;
-            let (group, which) = (answer.tag / 2, answer.tag % 2 + 1);
+            let group = answer.tag / 2;
+            let which = answer.tag % 2 + 1;
             match groups::read_error(&answer.frame).doing("heartbeat")? {
                 frames::NONE => {}
                 code if groups::not_ready(code) => not_loaded.push(answer.tag),
@@ -216,7 +218,8 @@ fn ask(
 /// The connection of a member. Groups are distributed over the pairs, and the two members of a group have one
 /// connection each.
 fn connection(member: usize) -> usize {
-    let (group, which) = (member / 2, member % 2);
+    let group = member / 2;
+    let which = member % 2;
     2 * (group % PAIRS) + which
 }
 

@@ -209,7 +209,8 @@ impl<'a> Group<'a> {
 
     /// Sends a heartbeat for each member. Returns whether an epoch has changed.
     fn send_heartbeats(&mut self) -> Result<bool> {
-        let (what, mut changed) = ("send a heartbeat to a share group", false);
+        let what = "send a heartbeat to a share group";
+        let mut changed = false;
         for member in &mut self.members {
             let who = Who { group: &self.name, member: &member.id, generation: member.epoch };
             let response = self.coordinator.call(&share::heartbeat(who, &self.topic.name)).doing(what)?;

@@ -36,7 +36,8 @@ pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     context.with_broker(kind, |broker| {
         await_groups(context, broker)?;
         let backlogs = [Backlog::fill(context, broker, 16)?, Backlog::fill(context, broker, 1)?];
-        let (rounds, mut figures) = (context.rounds(broker, true), Figures::default());
+        let rounds = context.rounds(broker, true);
+        let mut figures = Figures::default();
         for (round, &time) in (1..).zip(&rounds) {
             let is_measured = round == rounds.len();
             for backlog in &backlogs {
@@ -85,7 +86,8 @@ impl Backlog {
         context.settle()?;
         let prefix = format!("{}.{case}", self.topic.partitions);
         let [mut worked, mut broker_cpu, mut own_cpu] = [Duration::ZERO; 3];
-        let (mut records, mut fetches) = (0.0, 0.0);
+        let mut records = 0.0;
+        let mut fetches = 0.0;
         while worked < time {
             let mut group = Group::join(context, broker, &self.topic, MEMBERS)?;
             group.fetch_max_bytes = fetch_max_bytes;
@@ -95,7 +97,8 @@ impl Backlog {
                 step(&mut group)?;
             }
             let before = Reading::take(context, broker)?;
-            let (started, accepted_before) = (Instant::now(), group.ledger.records);
+            let started = Instant::now();
+            let accepted_before = group.ledger.records;
             loop {
                 fetches += step(&mut group)? as f64;
                 let is_near_end = group.ledger.positions.iter().any(|&offset| offset >= self.stop_offset);
@@ -149,11 +152,13 @@ fn deliver(
     context.settle()?;
     let request = frames::produce(&topic.name, &Batch::single(100, context.now_ms())).frame();
     let mark = context.sleeper.mark()?;
-    let (mut latency, started) = (latencies(), Instant::now());
+    let mut latency = latencies();
+    let started = Instant::now();
     while started.elapsed() < time {
         group.fetch(MEMBER)?;
         context.pause(settle)?;
-        let (sent, mut pending) = (Instant::now(), 2);
+        let sent = Instant::now();
+        let mut pending = 2;
         group.calls.send(PRODUCER, PRODUCER, &request)?;
         while pending > 0 {
             for answer in group.wait()? {

@@ -72,7 +72,8 @@ impl Clients for Members {
         self.interval = Duration::from_millis(u64::try_from(beaten.interval_ms).unwrap_or(0).max(100));
         let member = &mut self.members[client];
         if beaten.epoch < member.epoch || beaten.epoch <= 0 {
-            let (id, epoch) = (&member.id, member.epoch);
+            let id = &member.id;
+            let epoch = member.epoch;
             return Err(format!("member {id} came from epoch {epoch} to {}", beaten.epoch).into());
         }
         member.epoch = beaten.epoch;

@@ -238,7 +238,9 @@ impl<'a, C: Clients> Group<'a, C> {
         while self.due.iter().any(Option::is_none) {
             self.turn()?;
         }
-        let (start, interval, clients) = (Instant::now(), self.clients.interval(), self.due.len() as u32);
+        let start = Instant::now();
+        let interval = self.clients.interval();
+        let clients = self.due.len() as u32;
         for (client, due) in self.due.iter_mut().enumerate() {
             *due = Some(start + interval / 20 + interval * 9 / 10 * client as u32 / clients);
         }

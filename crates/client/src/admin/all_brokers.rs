@@ -33,7 +33,9 @@ impl Admin {
         S: SplitRequest<Key = i32, Question = (), Answer = Vec<T>>,
     {
         let answers = self.ask_all_brokers::<S>(Some(topic)).await?;
-        let (brokers, mut all, mut failures) = (answers.len(), Vec::new(), Vec::new());
+        let brokers = answers.len();
+        let mut all = Vec::new();
+        let mut failures = Vec::new();
         for (broker, listed) in answers {
             match listed {
                 Ok(listed) => all.extend(listed),

@@ -207,7 +207,8 @@ mod tests {
 
     #[test]
     fn changes_of_one_resource_are_made_together() {
-        let (orders, broker) = (ConfigResource::topic("orders"), ConfigResource::Broker(1));
+        let orders = ConfigResource::topic("orders");
+        let broker = ConfigResource::Broker(1);
         let joined = joined([
             ConfigChanges::of(orders.clone()).set("retention.ms", "1"),
             ConfigChanges::of(broker.clone()).delete("num.io.threads"),

@@ -21,7 +21,8 @@ use crate::{error::Error, kafka::Whom};
 impl Admin {
     /// Whether the brokers take the transactional ids of another cluster.
     pub async fn imports_transactions(&self) -> Result<bool, Error> {
-        let (request, judge) = (|_| Import::request(&[]), |_: &InitProducerIdResponse| Ok(()));
+        let request = |_| Import::request(&[]);
+        let judge = |_: &InitProducerIdResponse| Ok(());
         let told = self
             .kafka
             .call_with(Whom::Any, Import::VERSION_MIN, request, self.kafka.deadline(), judge)

@@ -93,7 +93,8 @@ impl Admin {
         if asked.is_empty() {
             return Ok(Vec::new());
         }
-        let (coordinator, outsider) = (Coordinator::new(&self.kafka, group), Identity::OUTSIDER);
+        let coordinator = Coordinator::new(&self.kafka, group);
+        let outsider = Identity::OUTSIDER;
         let offsets = asked.iter().cloned().collect();
         let codes =
             coordinator.retry(self.kafka.deadline(), || coordinator.commit(&outsider, &offsets)).await?;

@@ -76,7 +76,8 @@ impl Admin {
     ) -> Result<ByPartition<Result<i64, Error>>, Error> {
         let topics = topics_of(batches.keys());
         let cluster = self.kafka.cluster(&topics, self.kafka.deadline()).await?;
-        let (mut results, mut parts) = (ByPartition::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut results = ByPartition::new();
+        let mut parts = BTreeMap::<_, Vec<_>>::new();
         for (key, bytes) in batches {
             match cluster.leader(&key.0, key.1) {
                 Ok(leader) => parts.entry(leader).or_default().push((key, bytes)),
@@ -125,7 +126,8 @@ impl Admin {
         group: &str,
         commits: &ByPartition<Commit>,
     ) -> Result<ByPartition<Error>, Error> {
-        let (coordinator, outsider) = (Coordinator::new(&self.kafka, group), Identity::OUTSIDER);
+        let coordinator = Coordinator::new(&self.kafka, group);
+        let outsider = Identity::OUTSIDER;
         let codes = coordinator
             .retry(self.kafka.deadline(), || coordinator.commit_with_metadata(&outsider, commits))
             .await?;

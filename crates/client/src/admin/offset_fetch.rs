@@ -92,7 +92,8 @@ fn commits(
     code: ErrorCode,
     rows: &mut dyn Iterator<Item = (Partition, ErrorCode, i64, Option<Str>)>,
 ) -> Result<Commits, Error> {
-    let (doing, mut commits) = (|| format!("OffsetFetch for group {group}"), Vec::new());
+    let doing = || format!("OffsetFetch for group {group}");
+    let mut commits = Vec::new();
     check(code, None, doing)?;
     for (partition, code, offset, metadata) in rows {
         check(code, None, doing)?;

@@ -175,7 +175,8 @@ impl Admin {
         &self,
         changes: impl IntoIterator<Item = QuotaChanges>,
     ) -> Result<Vec<(QuotaEntity, Result<(), Error>)>, Error> {
-        let (mut joined, mut asked) = (BTreeMap::<_, NewValues>::new(), Vec::new());
+        let mut joined = BTreeMap::<_, NewValues>::new();
+        let mut asked = Vec::new();
         for QuotaChanges { entity, values } in changes {
             let all = joined.entry(entity.clone()).or_default();
             all.extend(values);

@@ -106,7 +106,8 @@ impl SplitRequest for AlterPartitionReassignments {
 
     fn request(part: &[(&Partition, &Option<Vec<i32>>)]) -> AlterPartitionReassignmentsRequest {
         let partitions = part.iter().map(|&((topic, index), replicas)| {
-            let (partition_index, replicas) = (*index, replicas.clone());
+            let partition_index = *index;
+            let replicas = replicas.clone();
             (topic.clone(), ReassignablePartition { partition_index, replicas, ..Default::default() })
         });
         let topic = |(name, partitions)| ReassignableTopic { name, partitions, ..Default::default() };

@@ -133,7 +133,8 @@ impl<'a, S: SplitRequest> Objects<'a, S> {
     fn new(asked: &'a [(S::Key, S::Question)]) -> (Self, Vec<usize>) {
         let mut order = Vec::from_iter(0..asked.len());
         order.sort_by(|one, other| asked[*one].0.cmp(&asked[*other].0));
-        let (mut objects, mut numbers) = (Vec::new(), vec![0; asked.len()]);
+        let mut objects = Vec::new();
+        let mut numbers = vec![0; asked.len()];
         for index in order {
             let (key, question) = &asked[index];
             match objects.as_mut_slice() {

@@ -225,7 +225,8 @@ pub(super) async fn by_controller<R: Request>(
     request: impl Fn(i16, &BTreeSet<&str>) -> R + Sync,
     told: impl Fn(&R::Response) -> Vec<Told> + Sync,
 ) -> Result<Vec<(String, Result<(), Error>)>, Error> {
-    let (deadline, mut failures) = (kafka.deadline(), 0);
+    let deadline = kafka.deadline();
+    let mut failures = 0;
     let mut done: BTreeMap<&str, Result<(), Error>> = BTreeMap::new();
     let is_for_another = |answer: &R::Response| match told(answer)
         .iter()

@@ -340,7 +340,8 @@ mod tests {
 
     /// Checks the error after a change to the defaults. `expected` is its beginning, or empty for no error.
     fn check(change: impl FnOnce(&mut ProducerConfig, &mut ClientConfig), expected: &str) {
-        let (mut producer, mut client) = (ProducerConfig::default(), ClientConfig::default());
+        let mut producer = ProducerConfig::default();
+        let mut client = ClientConfig::default();
         change(&mut producer, &mut client);
         let found = producer.validate(&client).err().map(|error| error.to_string()).unwrap_or_default();
         assert!(found.starts_with(expected) && found.is_empty() == expected.is_empty(), "{found}");

@@ -38,7 +38,8 @@ impl Reader {
             self.faults.extend(self.security.read(key, name, value).err().map(Fault));
             return;
         }
-        let (property, value) = (property.trim(), value.trim());
+        let property = property.trim();
+        let value = value.trim();
         let config = &mut self.config;
         let set = set(&mut config.client, property, value)
             .or_else(|| set(&mut config.producer, property, value))

@@ -40,7 +40,8 @@ pub(super) fn out_of_range<C: Section>(config: &C) -> Vec<Fault> {
         if setting.field.is_valid(&mut config) {
             return None;
         }
-        let (name, value) = (setting.name, setting.field.show(&mut config));
+        let name = setting.name;
+        let value = setting.field.show(&mut config);
         Some(Fault(format!("{name} is {value:?}: it must be {}", setting.field.demand(1))))
     });
     wrong.collect()

@@ -90,7 +90,10 @@ pub(super) struct Complete {
 
 /// Checks the headers of the fetched data, which starts at position `start`.
 pub(super) fn complete(fetched: Bytes, start: Position) -> Complete {
-    let (mut end, mut next, mut fault, mut cut_off) = (0, start, None, None);
+    let mut end = 0;
+    let mut next = start;
+    let mut fault = None;
+    let mut cut_off = None;
     while end < fetched.len() && fault.is_none() && cut_off.is_none() {
         match measure(&fetched[end..]) {
             Ok((size, after)) => {
@@ -235,7 +238,8 @@ impl Chunk {
         granted: &mut Option<Reservation>,
     ) -> Result<bool, OpenError> {
         // The previous batch was read completely.
-        (self.open, self.position) = (None, self.opened_to);
+        self.open = None;
+        self.position = self.opened_to;
         self.open = self.next_open(opener, granted)?;
         let records = self.open.as_ref().map_or(0, |open| open.left as u64);
         opener.counters.read(records);
@@ -250,7 +254,8 @@ impl Chunk {
         if self.batches.is_empty() {
             return Ok(None);
         }
-        let (mut batches, mut is_converted) = (Vec::new(), false);
+        let mut batches = Vec::new();
+        let mut is_converted = false;
         while !self.batches.is_empty() && !is_converted {
             is_converted = is_message_set(&self.batches);
             let batch = if is_converted {
@@ -264,7 +269,8 @@ impl Chunk {
             }
             self.position = behind(self.position.offset.max(header.next_offset().0), header.leader_epoch.0);
         }
-        let (partition, next_offset) = (self.key.to_pair(), self.position.offset);
+        let partition = self.key.to_pair();
+        let next_offset = self.position.offset;
         Ok(Some(StoredBatches { partition, batches, next_offset, _charge: Some(self.charge.clone()) }))
     }
 
@@ -490,8 +496,10 @@ pub(super) fn too_large(key: &Key, offset: i64, how: &str, cause: Option<Decompr
 /// The third value is the offset after the last record.
 fn first_to_see(batch: &Batch, position: i64) -> Result<(Option<Mark>, usize, i64), Option<BatchError>> {
     let mut walk = ottla_records::Records::new(&batch.header, &batch.payload).map_err(Some)?;
-    let (mut first, mut left) = (None, 0);
-    let (mut least, last) = (batch.header.base_offset.0, batch.header.last_offset().0);
+    let mut first = None;
+    let mut left = 0;
+    let mut least = batch.header.base_offset.0;
+    let last = batch.header.last_offset().0;
     loop {
         let mark = walk.mark();
         let Some(record) = walk.next() else { return Ok((first, left, least)) };

@@ -41,7 +41,8 @@ pub(super) struct Control {
 
 impl Control {
     pub(super) fn new(kafka: Kafka, config: Arc<ConsumerConfig>, shared: Arc<SharedConsumer>) -> Self {
-        let (has_changes, reader) = (AtomicBool::new(false), AtomicWaker::new());
+        let has_changes = AtomicBool::new(false);
+        let reader = AtomicWaker::new();
         Self { kafka, config, shared, coordinator: Mutex::new(None), has_changes, reader }
     }
 
@@ -128,7 +129,8 @@ impl ConsumerState {
     fn skip_to(&mut self, key: &Key, place: usize) {
         let Some(partition) = self.partitions.get_mut(key) else { return };
         self.last_generation += 1;
-        (partition.generation, partition.is_asking) = (self.last_generation, false);
+        partition.generation = self.last_generation;
+        partition.is_asking = false;
         for item in partition.queue.drain(..place) {
             if let Item::Chunk(chunk) = item {
                 partition.untaken -= chunk.size();

@@ -189,7 +189,8 @@ impl Driver {
         self: &Arc<Self>,
         under_way: &mut FuturesUnordered<BoxFuture<'static, Done>>,
     ) -> Option<Option<Instant>> {
-        let (now, share) = (Instant::now(), self.consuming.share());
+        let now = Instant::now();
+        let share = self.consuming.share();
         let mut state = self.shared.state.lock();
         if state.is_closed {
             return None;

@@ -88,10 +88,14 @@ impl ConsumerState {
     fn replaced(&mut self, key: &Key, why: &str) {
         let Some(partition) = self.partitions.get_mut(key) else { return };
         self.last_generation += 1;
-        (partition.generation, partition.is_asking) = (self.last_generation, false);
-        (partition.topic_id, partition.leadership, partition.epochs) =
-            (NO_ID, NO_LEADER, ReadEpochs::default());
-        (partition.replica, partition.watermarks, partition.unknown_since) = (None, None, None);
+        partition.generation = self.last_generation;
+        partition.is_asking = false;
+        partition.topic_id = NO_ID;
+        partition.leadership = NO_LEADER;
+        partition.epochs = ReadEpochs::default();
+        partition.replica = None;
+        partition.watermarks = None;
+        partition.unknown_since = None;
         partition.succeeded();
         partition.restart_progress();
         partition.change_log(None);
@@ -100,7 +104,9 @@ impl ConsumerState {
             // The program has had an error, and must seek anyway.
             Phase::Stopped => {}
             _ => {
-                let (offset, number, topic) = (partition.position.offset, key.partition, &key.topic);
+                let offset = partition.position.offset;
+                let number = key.partition;
+                let topic = &key.topic;
                 let what =
                     format!("{why}: offset {offset} of partition {number} belongs to the old topic {topic}");
                 self.reset(key, self.position_error(what, "seek to continue in the new one"));
@@ -128,7 +134,9 @@ impl Partition {
             }
         }
         if before.leader != leadership.leader {
-            (self.failures, self.not_before, self.replica) = (0, None, None);
+            self.failures = 0;
+            self.not_before = None;
+            self.replica = None;
             // Ignore pending requests to the previous leader.
             self.is_asking = false;
         }

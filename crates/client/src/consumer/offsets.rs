@@ -126,7 +126,8 @@ impl ConsumerState {
     }
 
     fn one_listed(&mut self, listing: &Listing, told: &ListOffsetsPartitionResponse) {
-        let (key, offset) = (&listing.key, told.offset);
+        let key = &listing.key;
+        let offset = told.offset;
         let epoch = Some(told.leader_epoch).filter(|epoch| *epoch >= 0);
         match listing.phase {
             Phase::Locating(LookupTarget::Timestamp(_)) if offset < 0 => {
@@ -159,7 +160,8 @@ impl ConsumerState {
             return;
         }
         if position.offset > end && position.epoch.is_some() {
-            (partition.phase, partition.has_gone_back) = (Phase::Validating, true);
+            partition.phase = Phase::Validating;
+            partition.has_gone_back = true;
         } else if position.offset > end && partition.has_fetched {
             self.rewind(key, start);
         } else {
@@ -187,7 +189,8 @@ impl ConsumerState {
         };
         tracing::info!(topic = &*key.topic, partition = key.partition, ?to, %error, "position reset");
         if let Some(partition) = self.partitions.get_mut(key) {
-            (partition.phase, partition.epochs) = (Phase::Locating(to), ReadEpochs::default());
+            partition.phase = Phase::Locating(to);
+            partition.epochs = ReadEpochs::default();
         }
         self.report_reset(key, error);
     }
@@ -287,7 +290,8 @@ impl ConsumerState {
         }
         // Records that were fetched in advance and dropped may be gone.
         partition.epochs.truncate(offset);
-        (partition.phase, partition.has_gone_back) = (Phase::Fetching, false);
+        partition.phase = Phase::Fetching;
+        partition.has_gone_back = false;
     }
 
     /// Retries a lookup after a backoff, at the leader of that time.

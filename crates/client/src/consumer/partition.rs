@@ -224,10 +224,14 @@ impl Partition {
     /// Restarts reading at this position.
     pub(super) fn start(&mut self, start: StartAt, generation: u64) {
         self.generation = generation;
-        (self.failures, self.not_before, self.told) = (0, None, None);
+        self.failures = 0;
+        self.not_before = None;
+        self.told = None;
         self.is_asking = false;
         self.drop_queue();
-        (self.epochs, self.inherited, self.change) = (ReadEpochs::default(), None, None);
+        self.epochs = ReadEpochs::default();
+        self.inherited = None;
+        self.change = None;
         self.catch_up();
         match start {
             StartAt::Earliest => self.phase = Phase::Locating(LookupTarget::Earliest),
@@ -272,7 +276,8 @@ impl Partition {
     /// Continues to fetch from this position.
     pub(super) fn go_on_at(&mut self, position: Position) {
         self.position = position;
-        (self.phase, self.has_gone_back) = (Phase::Fetching, false);
+        self.phase = Phase::Fetching;
+        self.has_gone_back = false;
         // The group commits where it starts. Otherwise the next owner could start at a later end, and skip records.
         if let Some(progress) = self.progress.as_ref().filter(|_| !self.has_fetched) {
             progress.reporter().reach(position);
@@ -328,7 +333,8 @@ impl Partition {
     /// Drops everything that waits for the reader.
     pub(super) fn drop_queue(&mut self) {
         self.queue.clear();
-        (self.untaken, self.reported_end) = (0, None);
+        self.untaken = 0;
+        self.reported_end = None;
     }
 
     /// The offset of the next record for the reader. `None` while it is being looked up.
@@ -358,7 +364,8 @@ impl Partition {
 
     /// Fetches only from the leader until then, even if the leader names a replica.
     pub(super) fn go_to_leader(&mut self, until: Instant) {
-        (self.replica, self.leader_only_until) = (None, Some(until));
+        self.replica = None;
+        self.leader_only_until = Some(until);
     }
 
     /// Stops the partition until the caller seeks, and reports the error.
@@ -377,7 +384,9 @@ impl Partition {
 
     /// Resets the failures after a success.
     pub(super) fn succeeded(&mut self) {
-        (self.failures, self.not_before, self.told) = (0, None, None);
+        self.failures = 0;
+        self.not_before = None;
+        self.told = None;
     }
 }
 

@@ -249,7 +249,8 @@ impl Progress {
 
     pub(super) fn set_committed(&self, offset: i64) {
         let mut offsets = self.0.lock();
-        (offsets.committed, offsets.is_uncertain) = (Some(offset), false);
+        offsets.committed = Some(offset);
+        offsets.is_uncertain = false;
     }
 
     /// The offset after the last acknowledged record, and whether more records wait for an acknowledgement.
@@ -289,7 +290,8 @@ impl Reporter {
                 offsets.moved_back_to = Some(offset);
             }
         } else if self.acks.set(offset) {
-            (offsets.done, offsets.moved_back_to) = (offset, Some(offset));
+            offsets.done = offset;
+            offsets.moved_back_to = Some(offset);
         }
     }
 
@@ -314,7 +316,8 @@ impl Reporter {
         let mut offsets = self.progress.0.lock();
         if self.acks.get().is_some() {
             offsets.advance(Acks::get);
-            (offsets.reached, offsets.reached_after) = (position.offset, offsets.opened);
+            offsets.reached = position.offset;
+            offsets.reached_after = offsets.opened;
             offsets.note_epoch(position);
         }
     }

@@ -452,7 +452,8 @@ impl Consumer {
         let chunk = self.chunk.as_mut()?;
         let first = chunk.take_open(wanted)?;
         let key = chunk.key().clone();
-        let (mut decompressed, mut next_offset) = (first.own_bytes, chunk.position().offset);
+        let mut decompressed = first.own_bytes;
+        let mut next_offset = chunk.position().offset;
         let mut taken = Taken { chunks: 1, chunk_bytes: chunk.size(), response_bytes: chunk.response_size() };
         wanted -= first.left;
         let mut batches = vec![first];

@@ -210,7 +210,8 @@ impl ConsumerState {
     /// Holds a partition's data back from the reader, or releases it. `read` is the chunk that the reader had started.
     pub(super) fn hold(&mut self, key: &Key, is_held: bool, read: Option<Box<Chunk>>) {
         let Some(partition) = self.partitions.get_mut(key) else { return };
-        (partition.is_held, partition.is_evicted) = (is_held, false);
+        partition.is_held = is_held;
+        partition.is_evicted = false;
         self.put_back(key, read);
         self.announce(key);
     }
@@ -286,8 +287,8 @@ impl ConsumerState {
     /// Queues a chunk for the reader.
     pub(super) fn give(&mut self, key: &Key, mut chunk: Chunk) {
         if let Some(partition) = self.partitions.get_mut(key) {
-            (chunk.progress, partition.has_fetched) =
-                (partition.progress.as_ref().map(Progress::reporter), true);
+            chunk.progress = partition.progress.as_ref().map(Progress::reporter);
+            partition.has_fetched = true;
             partition.untaken += chunk.size();
             self.untaken += chunk.size();
             partition.queue.push_back(Item::Chunk(Box::new(chunk)));
@@ -338,7 +339,8 @@ impl ConsumerState {
                 }
             }
             partition.reported_end = None;
-            (partition.position, partition.is_evicted) = (start, partition.is_held);
+            partition.position = start;
+            partition.is_evicted = partition.is_held;
         }
     }
 
@@ -485,7 +487,9 @@ impl ConsumerState {
             let broker = self.brokers.entry(source).or_default();
             self.last_fetch += 1;
             let in_flight = if broker.failures == 0 { into } else { 0 };
-            (broker.is_fetching, broker.in_flight, broker.last_fetch) = (true, in_flight, self.last_fetch);
+            broker.is_fetching = true;
+            broker.in_flight = in_flight;
+            broker.last_fetch = self.last_fetch;
             plan.steps.push(Step::Fetch(source, least, into));
         }
     }
@@ -537,7 +541,8 @@ impl ConsumerState {
     pub(super) fn fetch_is_over(&mut self, source: i32) {
         let broker = self.brokers.entry(source).or_default();
         broker.was_late = broker.is_fetching && broker.in_flight == 0;
-        (broker.is_fetching, broker.in_flight) = (false, 0);
+        broker.is_fetching = false;
+        broker.in_flight = 0;
     }
 
     /// A broker is silent for too long. The partitions may have a new leader, and other brokers may need the memory of its fetch.
@@ -579,7 +584,8 @@ impl ConsumerState {
             ErrorKind::DataCorruption => broker.failures < UNREADABLE_MAX,
             _ => false,
         };
-        let (mut told, leader_only_until) = (Vec::new(), self.leader_only_until(now));
+        let mut told = Vec::new();
+        let leader_only_until = self.leader_only_until(now);
         for (key, partition) in &mut self.partitions {
             if partition.source() == Some(source) && partition.phase == Phase::Fetching && !will_pass {
                 partition.tell(error.clone());

@@ -170,7 +170,8 @@ impl Round {
     fn doubt(&mut self, asked: &Peer, cluster: Cluster) {
         let known = self.question.known.as_deref();
         let others = cluster.brokers.iter().filter_map(|(id, broker)| {
-            let (by_id, by_address) = (Peer::Broker(*id), Peer::Seed(broker.address.clone()));
+            let by_id = Peer::Broker(*id);
+            let by_address = Peer::Seed(broker.address.clone());
             let is_known = known.is_some_and(|known| known.brokers.get(id) == Some(broker));
             (*asked != by_id && *asked != by_address).then_some(if is_known { by_id } else { by_address })
         });

@@ -207,7 +207,8 @@ impl Task {
         };
         let known = self.tell.borrow().clone();
         let peers = self.peers(known.as_deref());
-        let (pool, seeds) = (self.pool.clone(), self.seeds.clone());
+        let pool = self.pool.clone();
+        let seeds = self.seeds.clone();
         let question = Question { pool, seeds, request, timeout: self.config.request_timeout, known };
         Round::begin(question, peers, began)
     }

@@ -305,7 +305,8 @@ impl Counters {
             lag: lags.into_values().fold(0, u64::saturating_add),
         };
         let failures = self.failures.list();
-        let (accepted, delivered) = (self.accepted.load(Relaxed), self.delivered.load(Relaxed));
+        let accepted = self.accepted.load(Relaxed);
+        let delivered = self.delivered.load(Relaxed);
         let failed = failures.iter().map(|(_, count)| count).sum();
         // The counters change during the snapshot, so later reads may be ahead of earlier ones.
         let ended = self.batches_ended.load(Relaxed);
@@ -377,7 +378,8 @@ mod tests {
                 *lags.entry("orders".into()).or_default() += 7;
             }
         }
-        let (counters, consumers) = (Counters::default(), [Arc::new(Behind), Arc::new(Behind)]);
+        let counters = Counters::default();
+        let consumers = [Arc::new(Behind), Arc::new(Behind)];
         for consumer in &consumers {
             counters.watch(Arc::downgrade(&(consumer.clone() as Arc<dyn Lags>)));
         }

@@ -78,7 +78,8 @@ fn alternating(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
 
 /// Alternates between the two lists, until both are used up.
 pub(crate) fn in_turn<T>(first: Vec<T>, second: Vec<T>) -> Vec<T> {
-    let (mut first, mut second) = (first.into_iter(), second.into_iter());
+    let mut first = first.into_iter();
+    let mut second = second.into_iter();
     let mut all = Vec::with_capacity(first.len() + second.len());
     while first.len() + second.len() > 0 {
         all.extend(first.next());
@@ -95,8 +96,10 @@ async fn first_of<'a, 'b, S, T>(
 ) -> Result<T, Option<Error>> {
     let mut dialing = FuturesUnordered::new();
     let mut greeting = FuturesUnordered::<BoxFuture<'b, Result<T, Error>>>::new();
-    let (mut addresses, mut next_at) = (addresses.into_iter(), None);
-    let (mut dial_error, mut greeting_error) = (None, None);
+    let mut addresses = addresses.into_iter();
+    let mut next_at = None;
+    let mut dial_error = None;
+    let mut greeting_error = None;
     loop {
         if next_at.is_none() {
             dialing.extend(addresses.next().map(dial));

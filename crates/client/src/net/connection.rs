@@ -284,7 +284,8 @@ impl Driver {
     }
 
     async fn connect(&self) -> Result<(Wire, Versions, Option<Session>), Error> {
-        let (within, connector) = (self.settings.connect_timeout, &self.settings.connector);
+        let within = self.settings.connect_timeout;
+        let connector = &self.settings.connector;
         let named = |error: Error| match error.kind() {
             ErrorKind::Auth => {
                 Error::because(ErrorKind::Auth, format!("cannot connect to {}", self.broker), error)

@@ -436,7 +436,8 @@ mod tests {
     async fn over_a_thin_link(seconds: usize) -> (u64, bool) {
         let (ours, mut theirs) = tokio::io::duplex(1000);
         let (answer, answered) = oneshot::channel();
-        let (mut exchange, began) = (Exchange::new(Arc::default()), Instant::now());
+        let mut exchange = Exchange::new(Arc::default());
+        let began = Instant::now();
         let pieces = vec![vec![0; 100_000].into()];
         exchange.take(Job {
             correlation_id: 0,

@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn a_second_process_is_refused_even_if_it_names_none_or_the_first_has_ended() {
-        let (refused, later) = (Some(ErrorKind::Auth), Some(ErrorKind::Retriable));
+        let refused = Some(ErrorKind::Auth);
+        let later = Some(ErrorKind::Retriable);
         check("copy", &[("original", "copy", refused), ("", "copy", refused), ("original", DOWN, later)]);
         check("copy", &[("original", "restarted", later), ("original", "restarted", refused)]);
     }

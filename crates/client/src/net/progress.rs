@@ -122,7 +122,8 @@ impl Progress {
                 self.traffic.add_slow_step();
             }
         }
-        (self.delivered, self.checked_at) = (self.delivered.max(delivered), now);
+        self.delivered = self.delivered.max(delivered);
+        self.checked_at = now;
         self.silent_since + timeout <= now
     }
 }
@@ -156,8 +157,10 @@ mod tests {
 
     #[test]
     fn the_wait_for_the_first_byte_does_not_shrink_responses() {
-        let (traffic, start) = (Arc::<Traffic>::default(), Instant::now());
-        let (mut progress, first) = (Progress::new(traffic.clone(), start), traffic.response_bytes());
+        let traffic = Arc::<Traffic>::default();
+        let start = Instant::now();
+        let mut progress = Progress::new(traffic.clone(), start);
+        let first = traffic.response_bytes();
         progress.received(start + TIMEOUT / 2);
         progress.completed(first);
         assert_eq!((traffic.response_bytes(), traffic.slow_steps()), (8 * first, 0));

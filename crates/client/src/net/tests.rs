@@ -163,7 +163,8 @@ async fn the_handshake_is_repeated_in_a_version_that_an_old_broker_supports() {
 #[tokio::test]
 async fn a_request_timeout_closes_the_connection_and_leaves_the_outcome_unknown() {
     let (connection, mut peer) = pair_that(SHORT).await;
-    let (late, behind) = (send(&connection), send(&connection));
+    let late = send(&connection);
+    let behind = send(&connection);
     assert!(peer.request().await.is_some() && peer.request().await.is_some());
     for answer in [late, behind] {
         let Failure { sent, error } = failure(answer).await;
@@ -200,7 +201,8 @@ async fn requests_that_were_never_written_count_as_not_sent() {
         TopicProduceData { name: "a".into(), partition_data: vec![data], ..TopicProduceData::default() };
     let request = ProduceRequest { topic_data: vec![topic], ..ProduceRequest::default() };
     let send = || connection.send(7, &request, &[], Some(MIB), None).unwrap();
-    let (first, second) = (send(), send());
+    let first = send();
+    let second = send();
     assert_eq!(failure(first).await.sent, Sent::Maybe);
     assert_eq!(failure(second).await.sent, Sent::No);
     drop(peer);

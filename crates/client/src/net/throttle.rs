@@ -19,7 +19,8 @@ pub(super) fn asked_in(frame: &Bytes, api: ApiKey, version: i16) -> Option<Durat
         }
         read_answer::<ProduceRequest>(frame, version).ok()?.throttle_time_ms
     } else {
-        let (mut reader, at) = (Reader::new(frame), position(api, version)?);
+        let mut reader = Reader::new(frame);
+        let at = position(api, version)?;
         ResponseHeader::decode(&mut reader, api.response_header_version(version)?).ok()?;
         i32::from_be_bytes(*frame.get(reader.position() + at..)?.first_chunk()?)
     };

@@ -71,7 +71,8 @@ impl Versions {
     pub(super) fn choose(&self, api: Api, Wanted { least, most }: Wanted) -> Result<i16, Error> {
         let (first, last) = (least.max(oldest(api.key)), most.min(newest(api, least)));
         let unsupported = |has: String| {
-            let (api, broker) = (api.name, &self.broker);
+            let api = api.name;
+            let broker = &self.broker;
             let what =
                 format!("{broker} {has}; this client needs version {first} to {last} of {api} for this");
             Error::new(ErrorKind::UnsupportedVersion, what)
@@ -155,7 +156,8 @@ mod tests {
             assert_eq!(told(first).newest::<R>().unwrap(), first);
             let error = told(last_refused).newest::<R>().unwrap_err();
             assert_eq!(error.kind(), ErrorKind::UnsupportedVersion);
-            let (api, last) = (api_name::<R>(), R::VERSIONS.end());
+            let api = api_name::<R>();
+            let last = R::VERSIONS.end();
             let expected = format!(
                 "has versions 0 to {last_refused} of {api}; this client needs version {first} to {last} of {api}"
             );

@@ -31,7 +31,8 @@ fn print(partitioning: &Partitioning) -> String {
     let keys = keys();
     // Keys with a fixed partition ignore reachability. No hash maps the empty key to partition 999 of 1000.
     let mut kind = |key| if partition(&mut *partitioner, key, 1000) == 999 { "any" } else { "fixed" };
-    let (null, empty) = (kind(None), kind(Some(&[])));
+    let null = kind(None);
+    let empty = kind(Some(&[]));
     if null == "fixed" {
         assert_eq!(partition(&mut *partitioner, None, 1000), partition(&mut *partitioner, Some(&[]), 1000));
     }

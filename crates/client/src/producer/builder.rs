@@ -215,7 +215,8 @@ impl ProducerBuilder {
         let counters = kafka.counters().clone();
         let accumulator =
             Accumulator::new(settings, kafka.budget().producing(), counters.clone(), Jitter::new());
-        let (shared, config) = (Arc::new(SharedProducer::new(accumulator, counters)), Arc::new(config));
+        let shared = Arc::new(SharedProducer::new(accumulator, counters));
+        let config = Arc::new(config);
         Ok(Parts { kafka, shared, config, compressor })
     }
 }

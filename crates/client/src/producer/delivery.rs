@@ -118,7 +118,8 @@ impl Outcome {
     fn settle(&self, settled: OutcomeState) -> Vec<u32> {
         let mut state = self.state.lock();
         let OutcomeState::Pending { waiting, left } = &mut *state else { return Vec::new() };
-        let (waiting, left) = (mem::take(waiting), mem::take(left));
+        let waiting = mem::take(waiting);
+        let left = mem::take(left);
         *state = settled;
         drop(state);
         waiting.into_iter().flatten().for_each(Waker::wake);
@@ -218,7 +219,8 @@ impl Delivery {
                 OutcomeState::Moved(moved) => {
                     let (to, index) = moved_to(moved, self.index);
                     drop(state);
-                    (self.outcome, self.index) = (to, index);
+                    self.outcome = to;
+                    self.index = index;
                     continue;
                 }
                 OutcomeState::Pending { waiting, .. } => {

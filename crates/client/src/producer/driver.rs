@@ -132,7 +132,8 @@ impl Driver {
     pub(super) async fn run(mut self) {
         let _end = End(self.shared.clone());
         let Ok(running) = self.kafka.running() else { return };
-        let (runtime, mut found) = (running.runtime.clone(), running.metadata.found());
+        let runtime = running.runtime.clone();
+        let mut found = running.metadata.found();
         // This fails when the client's runtime has ended.
         while found.has_changed().is_ok() {
             let now = self.shared.now();
@@ -169,7 +170,8 @@ impl Driver {
         self.see_to_identity(now);
         self.see_to_transaction(now);
         self.see_to_metadata(now);
-        let (is_asking, is_old_at) = (self.refresh.is_under_way, self.metadata_due());
+        let is_asking = self.refresh.is_under_way;
+        let is_old_at = self.metadata_due();
         self.shared.change(|state| {
             let is_over =
                 state.ends_at.is_some_and(|ends_at| ends_at <= now || state.accumulator.unsettled() == 0);
@@ -188,7 +190,8 @@ impl Driver {
             let Some((topic, partition, error)) = stalls.first() else { return };
             let topics: BTreeSet<&str> = stalls.iter().map(|(topic, ..)| &**topic).collect();
             let topics: Vec<&str> = topics.into_iter().take(TOPICS_LOGGED_MAX).collect();
-            let (topic, partitions) = (&**topic, stalls.len());
+            let topic = &**topic;
+            let partitions = stalls.len();
             tracing::warn!(partitions, ?topics, topic, partition, %error, "partitions take no records");
         });
     }
@@ -198,7 +201,8 @@ impl Driver {
         if self.is_session_stale() {
             return None;
         }
-        let (broker, purpose) = (route.broker, self.purpose(route));
+        let broker = route.broker;
+        let purpose = self.purpose(route);
         let link = self.links.entry(route).or_default();
         let now = Instant::now();
         if link.is_connecting || link.down_until.is_some_and(|until| until > now) {
@@ -290,7 +294,8 @@ impl Driver {
             }
         };
         let answer_max = (self.config.acks != Acks::None).then_some(ANSWER_MAX);
-        let (metrics, began) = (self.shared.counters.brokers.row(&route.broker), Instant::now());
+        let metrics = self.shared.counters.brokers.row(&route.broker);
+        let began = Instant::now();
         metrics.lock().produce_requests += 1;
         metrics.lock().bytes_produced += records.iter().flatten().map(|part| part.len() as u64).sum::<u64>();
         connection.traffic().count_in(&self.shared.counters);
@@ -380,7 +385,8 @@ impl Driver {
 
     fn learn(&mut self, cluster: Option<Arc<Cluster>>) {
         let Some(cluster) = cluster else { return };
-        let (now, wall) = (self.shared.now(), super::shared_producer::wall());
+        let now = self.shared.now();
+        let wall = super::shared_producer::wall();
         if std::mem::replace(&mut self.incarnation, cluster.incarnation) != cluster.incarnation {
             // Do not wait for the brokers of the old cluster.
             self.is_asking_for_identity = false;
@@ -415,7 +421,8 @@ impl Driver {
             }
             Some(_) if !self.is_asking_for_identity => {
                 self.is_asking_for_identity = true;
-                let (incarnation, kafka) = (self.incarnation, self.kafka.bound_to(self.incarnation));
+                let incarnation = self.incarnation;
+                let kafka = self.kafka.bound_to(self.incarnation);
                 let asked = async move { Event::Identity(incarnation, new_identity(&kafka).await) };
                 self.events.push(Box::pin(asked));
             }

@@ -284,7 +284,8 @@ impl Partition {
     pub(crate) fn split(&mut self, batch: BatchNumber) -> Option<(usize, News)> {
         let at = self.closed.iter().position(|closed| closed.number == batch)?;
         let Closed { batch: whole, since, opening, .. } = &self.closed[at];
-        let (since, opening) = (*since, *opening);
+        let since = *since;
+        let opening = *opening;
         let parts = halves(whole)?;
         let numbers = parts.each_ref().map(|part| {
             self.last_number += 1;
@@ -296,7 +297,8 @@ impl Partition {
         }
         let whole = self.closed.remove(at)?;
         let mut moved = Vec::new();
-        let (mut from, mut weight) = (0, 0);
+        let mut from = 0;
+        let mut weight = 0;
         for (place, (part, (number, records))) in (at..).zip(parts.into_iter().zip(numbers)) {
             let outcome = Outcome::new(self.topic.clone(), self.index, self.on_failure.clone());
             moved.push(Moved { from, to: outcome.clone(), index: 0 });
@@ -364,7 +366,8 @@ impl Partition {
     pub(crate) fn start_over(&mut self, error: &Error) -> Vec<Settled> {
         let in_doubt = self.sequencer.in_doubt().into_iter();
         let settled = in_doubt.filter_map(|number| self.abandon(number, error)).collect();
-        (self.sequencer, self.last_error) = (Sequencer::default(), None);
+        self.sequencer = Sequencer::default();
+        self.last_error = None;
         for Closed { number, batch, .. } in &self.closed {
             self.sequencer.push(*number, batch.header().record_count);
         }
@@ -409,7 +412,8 @@ impl Partition {
     }
 
     fn of_record(&self, written: Written, error: &Error) -> Error {
-        let (topic, index) = (&self.topic, self.index);
+        let topic = &self.topic;
+        let index = self.index;
         let what = match written {
             Written::No => format!("records for {topic}-{index} were not written: {error}"),
             Written::Maybe => format!("records for {topic}-{index} were sent, and may be written: {error}"),
@@ -424,7 +428,8 @@ impl Partition {
     ) -> Option<Settled> {
         let at = self.closed.iter().position(|closed| closed.number == batch)?;
         let closed = self.closed.remove(at)?;
-        let (freed, records) = (closed.weight(), closed.batch.header().record_count.unsigned_abs());
+        let freed = closed.weight();
+        let records = closed.batch.header().record_count.unsigned_abs();
         let result = result(&closed.batch);
         if result.is_ok() {
             self.last_error = None;

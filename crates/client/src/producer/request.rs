@@ -71,7 +71,8 @@ pub(super) fn outgoing(
     let mut topics: BTreeMap<&str, TopicProduceData> = BTreeMap::new();
     let records = encode(shipments, compressor)?;
     for ((id, shipment), [header, body]) in (0..).zip(shipments).zip(&records) {
-        let (topic, topic_id) = (Str::from(&*shipment.topic), Uuid::from(shipment.topic_id));
+        let topic = Str::from(&*shipment.topic);
+        let topic_id = Uuid::from(shipment.topic_id);
         let data = topics.entry(&shipment.topic).or_insert_with(|| TopicProduceData {
             name: topic.clone(),
             topic_id,
@@ -84,7 +85,9 @@ pub(super) fn outgoing(
             records: Records::External { id, len },
             ..PartitionProduceData::default()
         });
-        let (slot, number, partition) = (shipment.slot, shipment.batch, shipment.partition);
+        let slot = shipment.slot;
+        let number = shipment.batch;
+        let partition = shipment.partition;
         batches.push(Batch {
             slot,
             number,

@@ -42,7 +42,8 @@ pub(super) struct ProducerState {
 
 impl SharedProducer {
     pub(super) fn new(accumulator: Accumulator, counters: Arc<Counters>) -> Self {
-        let (flushing, closing) = (Vec::new(), Vec::new());
+        let flushing = Vec::new();
+        let closing = Vec::new();
         let state =
             ProducerState { accumulator, telling: 0, flushing, closing, ends_at: None, has_ended: false };
         Self { began: Instant::now(), state: Mutex::new(state), wake: Notify::new(), counters }

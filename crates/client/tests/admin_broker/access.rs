@@ -10,7 +10,8 @@ use super::*;
 #[test]
 fn acls_are_created_selected_and_deleted() {
     let AdminSession { admin, name, own, .. } = &AdminSession::new();
-    let (user, secret) = (format!("User:{name}"), format!("{name}-secret"));
+    let user = format!("User:{name}");
+    let secret = format!("{name}-secret");
     let allow = Acl::allow(&user, AclOperation::Read, AclResourceType::Topic, name).prefixed();
     let deny = Acl::deny(&user, AclOperation::Write, AclResourceType::Topic, &secret).host("127.0.0.1");
     let invalid = Acl::allow(&user, AclOperation::Alter, AclResourceType::Cluster, "wrong");
@@ -37,7 +38,8 @@ fn quotas_are_set_and_deleted() {
     let user = QuotaEntity::new().user(name);
     let clients = user.clone().client_id(QuotaName::Default);
     let of_clients = || QuotaChanges::of(clients.clone());
-    let (write, read) = ("producer_byte_rate", "consumer_byte_rate");
+    let write = "producer_byte_rate";
+    let read = "consumer_byte_rate";
     let invalid = QuotaChanges::of(user.clone()).set("tea", 1.0);
     let changed =
         run(admin.alter_quotas([of_clients().set(write, 1e6), invalid, of_clients().set(read, 2e6)]));

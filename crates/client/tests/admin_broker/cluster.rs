@@ -12,7 +12,8 @@ fn replicas_are_reassigned_and_leaders_elected() {
     let AdminSession { admin, name, brokers, .. } = &AdminSession::new();
     let name = name.as_str();
     let partition = || one(admin.describe_topics([name])).unwrap().partitions.remove(0);
-    let (mut target, leader) = (brokers.clone(), partition().leader);
+    let mut target = brokers.clone();
+    let leader = partition().leader;
     target.sort_by_key(|id| Some(*id) == leader);
     let moved = run(admin.alter_reassignments([(name, 1, vec![999]), (name, 0, target.clone())]));
     refused(&moved[0].2, ErrorKind::Broker, "INVALID_REPLICA_ASSIGNMENT");
@@ -33,7 +34,8 @@ fn replicas_are_reassigned_and_leaders_elected() {
 #[test]
 fn records_show_in_producers_and_log_directories() {
     let AdminSession { kafka, admin, name, .. } = &AdminSession::new();
-    let (name, producer) = (name.as_str(), kafka.producer().build().unwrap());
+    let name = name.as_str();
+    let producer = kafka.producer().build().unwrap();
     for _ in 0..3 {
         block_on(producer.send(Record::new(name).partition(1).value("tea"))).unwrap();
     }

@@ -91,7 +91,8 @@ fn a_kip848_group_has_settings() {
         return;
     }
     let AdminSession { admin, name, .. } = &AdminSession::new();
-    let (group, setting) = (ConfigResource::group(name), "consumer.session.timeout.ms");
+    let group = ConfigResource::group(name);
+    let setting = "consumer.session.timeout.ms";
     one(admin.alter_configs([ConfigChanges::of(group.clone()).set(setting, "50000")])).unwrap();
     becomes((Some("50000".into()), ConfigSource::DynamicGroupConfig), || {
         let entry = one(admin.describe_configs([group.clone()])).unwrap().get(setting).unwrap().clone();

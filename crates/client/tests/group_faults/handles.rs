@@ -93,7 +93,8 @@ fn a_run_with_small_batches_handles_each_record_and_follows_a_seek() {
     let fake = GroupCluster::new(Mode::Eager, NEVER);
     fake.append(9);
     let member = fake.member_with(|it| it.max_batch_records(2));
-    let (handle, mut offsets) = (member.handle(), Vec::new());
+    let handle = member.handle();
+    let mut offsets = Vec::new();
     let (stop, mut stopped) = tokio::sync::mpsc::unbounded_channel();
     let run = member.run(1, |record| {
         offsets.push(record.offset());
@@ -158,7 +159,8 @@ fn commits_that_wait_behind_others_time_out() {
     rebalance(&mut member);
     let busy = Action::Fail(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
     let _busy = fake.cluster.on_request(Filter::api(ApiKey::OFFSET_COMMIT), busy);
-    let (handle, begun) = (member.handle(), Instant::now());
+    let handle = member.handle();
+    let begun = Instant::now();
     let calls = (0..100).map(|offset| handle.commit_offsets([(TOPIC, 0, offset)]));
     for result in block_on(futures_util::future::join_all(calls)) {
         assert_eq!(result.unwrap_err().kind(), ErrorKind::Timeout);
@@ -193,7 +195,8 @@ fn a_chosen_offset_commits_no_other_partition_and_delays_no_automatic_commit() {
         let mut member = fake.member_with(|it| it.auto_commit(auto_commit).commit_interval(ms(300)));
         fake.append(1);
         next(&mut member).ack();
-        let (handle, begun) = (handle_of(&member), Instant::now());
+        let handle = handle_of(&member);
+        let begun = Instant::now();
         handle.commit_offsets([(TOPIC, 1, 0)]).unwrap();
         while auto_commit && fake.committed() != Some(1) && begun.elapsed() < PATIENCE {
             handle.commit_offsets([(TOPIC, 1, 0)]).unwrap();

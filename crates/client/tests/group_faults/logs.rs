@@ -142,7 +142,8 @@ fn a_member_with_a_backlog_commits_nothing_to_the_successor_of_its_topic() {
         let fake = GroupCluster::new(mode, NEVER);
         let mut member =
             fake.member_with_backlog(|it| it.auto_commit(false).offset_reset(OffsetReset::Earliest));
-        let (second, third) = (next(&mut member), next(&mut member));
+        let second = next(&mut member);
+        let third = next(&mut member);
         second.ack();
         fake.cluster.recreate_topic(TOPIC);
         fake.cluster.append(TOPIC, 0, &[NewRecord { value: Some(b"new"), ..NewRecord::default() }; 20]);

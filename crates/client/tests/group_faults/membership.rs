@@ -11,7 +11,8 @@ fn heartbeats_continue_while_the_program_blocks() {
         let fake = GroupCluster::new(mode, ms(1500));
         let mut member = fake.member();
         fake.append(1);
-        let (record, before) = (next(&mut member), fake.cluster.group_members(GROUP));
+        let record = next(&mut member);
+        let before = fake.cluster.group_members(GROUP);
         sleep(ms(1800));
         assert_eq!((record.ack(), fake.cluster.group_members(GROUP)), (Ack::Accepted, before));
         fake.cluster.wait_for_committed(GROUP, TOPIC, 0, 1);
@@ -24,7 +25,8 @@ fn a_member_keeps_its_partitions_when_a_frozen_coordinator_is_replaced() {
         let fake = GroupCluster::new(mode, ms(4000));
         let mut member = fake.member();
         fake.append(1);
-        let (record, before) = (next(&mut member), fake.cluster.group_members(GROUP));
+        let record = next(&mut member);
+        let before = fake.cluster.group_members(GROUP);
         fake.cluster.freeze(1);
         fake.cluster.fence(1);
         record.ack();

@@ -51,7 +51,8 @@ fn outages_cost_little_and_a_dropped_member_leaves_nothing() {
 #[test]
 fn a_member_that_is_dropped_while_it_joins_leaves_nothing() {
     for api in [ApiKey::FIND_COORDINATOR, ApiKey::JOIN_GROUP, ApiKey::SYNC_GROUP, ApiKey::OFFSET_FETCH] {
-        let (fake, runtime) = (GroupCluster::new(Mode::Eager, NEVER), runtime());
+        let fake = GroupCluster::new(Mode::Eager, NEVER);
+        let runtime = runtime();
         let _inside = runtime.enter();
         let held = fake.cluster.on_request(Filter::api(api), Action::Hold);
         let member = fake.consumer(fake.client().on_current_runtime()).subscribe([TOPIC]).unwrap();
@@ -62,7 +63,8 @@ fn a_member_that_is_dropped_while_it_joins_leaves_nothing() {
 }
 
 fn check(mode: Mode, filter: &Filter, action: &Action) {
-    let (fake, runtime) = (GroupCluster::new(mode, ms(900)), runtime());
+    let fake = GroupCluster::new(mode, ms(900));
+    let runtime = runtime();
     let _inside = runtime.enter();
     fake.cluster.move_leader(TOPIC, 0, 2);
     let client = fake.client().on_current_runtime().retry_backoff(ms(50), ms(1000));
@@ -70,7 +72,8 @@ fn check(mode: Mode, filter: &Filter, action: &Action) {
     fake.append(1);
     let record = runtime.block_on(member.recv_timeout(PATIENCE)).unwrap().unwrap();
 
-    let (before, begun) = (fake.cluster.counts(), Instant::now());
+    let before = fake.cluster.counts();
+    let begun = Instant::now();
     let outage = fake.cluster.on_request(filter.clone(), action.clone());
     record.ack();
     assert!(run_until(&runtime, || {

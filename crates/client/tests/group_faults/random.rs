@@ -71,10 +71,12 @@ fn check(mode: Mode, seed: u64) {
 
 impl Trial {
     fn run(self: &Arc<Self>) {
-        let (cluster, mut dice) = (&self.fake.cluster, Dice(self.seed));
+        let cluster = &self.fake.cluster;
+        let mut dice = Dice(self.seed);
         thread::scope(|scope| {
             // Dropping a sender stops its member.
-            let (mut members, mut hooks) = (Vec::new(), Vec::new());
+            let mut members = Vec::new();
+            let mut hooks = Vec::new();
             for step in 0..STEPS {
                 if members.len() == MEMBERS_MAX || (members.len() > 1 && dice.below(10) == 0) {
                     members.swap_remove(dice.below(members.len()));
@@ -101,8 +103,10 @@ impl Trial {
     }
 
     fn append(&self, dice: &mut Dice) {
-        let (cluster, mut ledger) = (&self.fake.cluster, self.ledger.lock());
-        let (partition, count) = (dice.below(PARTITIONS as usize) as i32, 1 + dice.below(8));
+        let cluster = &self.fake.cluster;
+        let mut ledger = self.ledger.lock();
+        let partition = dice.below(PARTITIONS as usize) as i32;
+        let count = 1 + dice.below(8);
         let first = cluster.append_compacted(TOPIC, partition, &records(count), dice.pick(&[0, 0, 3]));
         ledger.unfinished.extend((first..).take(count).map(|offset| (partition, offset)));
         if dice.below(3) == 0 {
@@ -130,7 +134,8 @@ impl Trial {
     }
 
     fn disturb(&self, dice: &mut Dice, earlier: &mut Vec<Hook>) -> Option<Hook> {
-        let (cluster, heartbeat) = (&self.fake.cluster, self.fake.heartbeat_api());
+        let cluster = &self.fake.cluster;
+        let heartbeat = self.fake.heartbeat_api();
         let (join, sync, stale) = match self.fake.mode {
             Mode::Kip848 => (heartbeat, heartbeat, ErrorCode::FENCED_MEMBER_EPOCH),
             _ => (ApiKey::JOIN_GROUP, ApiKey::SYNC_GROUP, ErrorCode::ILLEGAL_GENERATION),
@@ -179,7 +184,8 @@ impl Trial {
     async fn serve(self: &Arc<Self>, number: usize, mut stopped: oneshot::Receiver<Infallible>) {
         let name = format!("client-{number}");
         let mut member = self.fake.consumer(self.fake.client().client_id(&name)).subscribe([TOPIC]).unwrap();
-        let (trial, owner) = (self.clone(), name.clone());
+        let trial = self.clone();
+        let owner = name.clone();
         member.on_rebalance(move |it| trial.ledger.lock().rebalance(&trial.fake.cluster, &owner, it));
         let handle = |record: Record| {
             self.ledger.lock().start(&name, &record);

@@ -98,7 +98,8 @@ fn a_static_member_returns_without_a_rebalance() {
         let member = |name| group.builder().group_instance_id(name).subscribe([&group.name]).unwrap();
         let (mut one, mut other) = (member("one"), member("other"));
         settle(&mut [&mut one, &mut other], 2);
-        let (before, told) = (one.assignment(), rebalances(&mut other));
+        let before = one.assignment();
+        let told = rebalances(&mut other);
         block_on(one.close()).unwrap();
         let mut one = member("one");
         settle(&mut [&mut one, &mut other], 2);
@@ -116,7 +117,8 @@ fn a_member_leaves_while_its_program_does_not_receive() {
         group.produce(0, 2);
         let mut slow =
             group.builder().max_poll_interval(Duration::from_secs(1)).subscribe([&group.name]).unwrap();
-        let (first, second) = (next(&mut slow), next(&mut slow));
+        let first = next(&mut slow);
+        let second = next(&mut slow);
         let told = rebalances(&mut slow);
         // Waiting counts as receiving.
         assert!(block_on(slow.recv_timeout(Duration::from_millis(1500))).unwrap().is_none());

@@ -30,7 +30,9 @@ async fn when(is_so: impl Fn() -> bool) {
 fn partitions_stay_in_order_through_a_rebalance() {
     in_each_mode(4, |group| {
         (0..4).for_each(|partition| group.produce(partition, 200));
-        let (next, running, most) = (&Mutex::new([0; 4]), &AtomicUsize::new(0), &AtomicUsize::new(0));
+        let next = &Mutex::new([0; 4]);
+        let running = &AtomicUsize::new(0);
+        let most = &AtomicUsize::new(0);
         let has_moved = &AtomicUsize::new(0);
         let handler = |record: Record| async move {
             most.fetch_max(running.fetch_add(1, SeqCst) + 1, SeqCst);

@@ -18,7 +18,8 @@ const COMMITS: i64 = 50;
 
 /// The number of requests with which a client prepares a commit.
 fn lookups(broker: &TestBroker) -> i64 {
-    let (mut stream, mut text) = (TcpStream::connect(broker.http_address()).unwrap(), String::new());
+    let mut stream = TcpStream::connect(broker.http_address()).unwrap();
+    let mut text = String::new();
     stream.write_all(b"GET /metrics HTTP/1.0\r\nHost: localhost\r\n\r\n").unwrap();
     stream.read_to_string(&mut text).unwrap();
     let count = |api| {

@@ -34,7 +34,8 @@ async fn no_failure_loses_records_or_slows_other_partitions() {
 async fn replaced_cluster(cluster: &mut KafkaCluster) {
     println!("a replaced cluster");
     create(cluster, topic("replaced", &[&[2]])).await;
-    let (old, mut member) = (producer(cluster), member(cluster, "replaced"));
+    let old = producer(cluster);
+    let mut member = member(cluster, "replaced");
     read(&mut member, write(&old, "replaced", "before", 30).await).await;
     cluster.replace();
     await_brokers(cluster, 3).await;
@@ -53,7 +54,8 @@ async fn replaced_cluster(cluster: &mut KafkaCluster) {
 async fn recreated_topic(cluster: &KafkaCluster) {
     println!("a recreated topic");
     create(cluster, topic("recreated", &[&[2]])).await;
-    let (producer, mut first) = (producer(cluster), member(cluster, "recreated"));
+    let producer = producer(cluster);
+    let mut first = member(cluster, "recreated");
     let (last, _) = read(&mut first, write(&producer, "recreated", "old", 30).await).await;
     delete(cluster, &["recreated"]).await;
     create(cluster, topic("recreated", &[&[3]])).await;
@@ -100,7 +102,8 @@ async fn too_few_replicas(cluster: &mut KafkaCluster) {
 async fn unclean_election(cluster: &mut KafkaCluster) {
     println!("an unclean election");
     create(cluster, topic("unclean", &[&[2, 3]])).await;
-    let (producer, mut member) = (producer(cluster), member(cluster, "unclean"));
+    let producer = producer(cluster);
+    let mut member = member(cluster, "unclean");
     read(&mut member, write(&producer, "unclean", "kept", 20).await).await;
     cluster.kill(3);
     read(&mut member, write(&producer, "unclean", "lost", 30).await).await;
@@ -162,7 +165,8 @@ async fn write(producer: &Producer, topic: &str, label: &str, count: usize) -> B
 
 /// Reads until all these values have arrived. Returns the last record, and the number of resets that were reported.
 async fn read(member: &mut GroupConsumer, mut missing: BTreeSet<String>) -> (consumer::Record, usize) {
-    let (mut reports, mut resets) = (0, 0);
+    let mut reports = 0;
+    let mut resets = 0;
     loop {
         let event = timeout(2 * PATIENCE, member.next_event()).await;
         match event.unwrap_or_else(|_| panic!("the member did not get {missing:?}")) {

@@ -94,7 +94,8 @@ impl Service {
         let transactional = builder().transactional_id(&design.group).build_transactional().await.unwrap();
         let flow = self.meter.add("payments", design.payments);
         self.tasks.spawn(transact(transactional, flow, self.meter.clone()));
-        let (first, second) = (builder().build().unwrap(), builder().build().unwrap());
+        let first = builder().build().unwrap();
+        let second = builder().build().unwrap();
         for (topic, producer) in TOPICS.into_iter().zip([&first, &first, &second]) {
             for partition in 0..PARTITIONS {
                 let flow = self.meter.add(topic, partition);
@@ -108,7 +109,8 @@ impl Service {
         // A fetch has the same part of the budget as with the defaults.
         let builder = || kafka.consumer().fetch_max_bytes(BUDGET / 8).max_partition_fetch_bytes(BUDGET / 64);
         for topic in TOPICS.into_iter().chain((0..design.idle_consumers).map(|_| IDLE_TOPIC)) {
-            let (mut consumer, meter) = (builder().build().unwrap(), self.meter.clone());
+            let mut consumer = builder().build().unwrap();
+            let meter = self.meter.clone();
             consumer.assign((0..PARTITIONS).map(|partition| (topic, partition, StartAt::Earliest)));
             self.tasks.spawn(async move {
                 loop {
@@ -117,7 +119,8 @@ impl Service {
             });
         }
         let member = builder().group_id(&design.group).group_protocol(design.protocol).auto_ack(true);
-        let (mut member, meter) = (member.subscribe(TOPICS).unwrap(), self.meter.clone());
+        let mut member = member.subscribe(TOPICS).unwrap();
+        let meter = self.meter.clone();
         self.tasks.spawn(async move {
             loop {
                 meter.receive(Role::Member, member.recv().await).await;

@@ -116,7 +116,8 @@ async fn run(fault: Fault, part: Part, mut dice: Dice) {
 
     let mut seconds = interval(Duration::from_secs(1));
     seconds.tick().await;
-    let (mut totals, mut heaps) = (vec![service.totals()], vec![heap_beside_logs(&cluster)]);
+    let mut totals = vec![service.totals()];
+    let mut heaps = vec![heap_beside_logs(&cluster)];
     part.fail(&cluster, fault);
     for second in 1..=FAILURE_SECONDS {
         seconds.tick().await;

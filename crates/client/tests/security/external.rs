@@ -23,7 +23,8 @@ fn right() -> [Sasl; 4] {
 
 /// Without TLS, with it, and with wrong credentials. `index` is that in [`mechanisms`].
 async fn check_mechanism(index: usize) {
-    let (right, wrong) = (&right()[index], &mechanisms(&var("USER"), SECRET, SECRET)[index]);
+    let right = &right()[index];
+    let wrong = &mechanisms(&var("USER"), SECRET, SECRET)[index];
     check_round_trip(at("SASL_PLAINTEXT").sasl(right.clone())).await;
     check_round_trip(at("SASL_SSL").sasl(right.clone()).tls(tls())).await;
     check_refused(at("SASL_SSL").sasl(wrong.clone()).tls(tls()), "the broker refused the").await;
@@ -69,7 +70,8 @@ async fn tls_alone() {
 #[ignore = "needs compat/secured/run"]
 async fn client_certificates() {
     check_round_trip(at("MTLS").tls(tls().certificate_files(var("CERTIFICATE"), var("KEY")))).await;
-    let (ca, own) = (var("CA"), var("KEYSTORE"));
+    let ca = var("CA");
+    let own = var("KEYSTORE");
     let java = format!("security.protocol=SSL|ssl.truststore.location={ca}|ssl.keystore.location={own}");
     check_round_trip(properties(&var("MTLS"), &java).unwrap()).await;
     check_refused(at("MTLS").tls(tls()), "client certificate").await;

@@ -73,7 +73,8 @@ async fn new_topic(kafka: &Kafka) -> String {
 /// Produces small and large records, and reads them through a group.
 async fn check_round_trip(builder: KafkaBuilder) {
     let kafka = builder.connect().await.unwrap();
-    let (topic, producer) = (new_topic(&kafka).await, kafka.producer().build().unwrap());
+    let topic = new_topic(&kafka).await;
+    let producer = kafka.producer().build().unwrap();
     let values = [1, 300_000, 20].map(|times| "tea".repeat(times));
     for value in &values {
         producer.send(Record::new(&*topic).value(value.clone())).await.unwrap();
@@ -104,7 +105,9 @@ async fn check_renewal(builder: KafkaBuilder, session: Duration, acks: Acks) {
     let mut consumer = kafka.consumer().build().unwrap();
     consumer.assign_topic(&*topic, StartAt::Earliest).await.unwrap();
     consumer.recv().await.unwrap();
-    let (began, dialed, mut sent) = (Instant::now(), dials.get(), 1);
+    let began = Instant::now();
+    let dialed = dials.get();
+    let mut sent = 1;
     while began.elapsed() < session.mul_f32(1.1) {
         try_join_all((sent..sent + 8).map(|number| producer.send(record(number)))).await.unwrap();
         sent += 8;
@@ -153,7 +156,8 @@ async fn check_refused(builder: KafkaBuilder, expected: &str) -> Option<Reason> 
 
 #[tokio::test]
 async fn a_dialer_gets_unresolved_names_and_is_asked_again_after_an_error() {
-    let (broker, dials) = (Security::default().start(), Count::default());
+    let broker = Security::default().start();
+    let dials = Count::default();
     let address = broker.address();
     let dialer = Dialer::new(move |host, port| {
         let number = dials.add();

@@ -41,8 +41,8 @@ async fn each_mechanism_accepts_only_the_right_credentials() {
 
 #[tokio::test]
 async fn errors_say_what_the_broker_expects() {
-    let (broker, open) =
-        (Security { mechanisms: &["SCRAM-SHA-512"], ..secured() }.start(), Security::default().start());
+    let broker = Security { mechanisms: &["SCRAM-SHA-512"], ..secured() }.start();
+    let open = Security::default().start();
     let reason = check_refused(client(&broker), "requires SASL (SCRAM-SHA-512)").await;
     assert_eq!(reason, Some(Reason::SaslRequired { mechanism: Some("SCRAM-SHA-512") }));
     check_refused(client(&broker).sasl(Sasl::plain(USER, SECRET)), "offer PLAIN, only SCRAM-SHA-512").await;
@@ -52,11 +52,14 @@ async fn errors_say_what_the_broker_expects() {
 
 #[tokio::test]
 async fn attempts_back_off_until_the_password_is_corrected() {
-    let (broker, calls) = (secured().start(), Count::default());
+    let broker = secured().start();
+    let calls = Count::default();
     let sasl = Sasl::password_callback(PasswordMechanism::ScramSha256, move || {
         ready(Ok((USER.into(), if calls.add() < 4 { SECRET } else { PASSWORD }.into())))
     });
-    let (kafka, began, mut errors) = (client(&broker).sasl(sasl).build().unwrap(), Instant::now(), 0);
+    let kafka = client(&broker).sasl(sasl).build().unwrap();
+    let began = Instant::now();
+    let mut errors = 0;
     while kafka.connect().await.is_err() {
         errors += 1;
         assert!(errors < 10);
@@ -66,7 +69,8 @@ async fn attempts_back_off_until_the_password_is_corrected() {
 
 #[tokio::test]
 async fn connections_share_a_token_unless_it_is_refused() {
-    let (broker, calls) = (secured().start(), Count::default());
+    let broker = secured().start();
+    let calls = Count::default();
     let counted = calls.clone();
     let token = move || Token::new(if counted.add() == 0 { SECRET } else { "valid.alice" });
     let sasl = Sasl::oauth_bearer(move || ready(Ok(token().expires_in(Duration::MAX))));
@@ -97,8 +101,8 @@ async fn sessions_are_renewed_without_failing_requests() {
     let [plain, scram, _, oauth] = mechanisms(USER, PASSWORD, "valid.alice");
     let a_join_outlasts_the_session = async {
         let settings = &["group.initial.rebalance.delay.ms=4000"];
-        let (slow, dials) =
-            (Security { session: Some(SESSION), settings, ..secured() }.start(), Count::default());
+        let slow = Security { session: Some(SESSION), settings, ..secured() }.start();
+        let dials = Count::default();
         check_round_trip(client(&slow).sasl(oauth).dialer(counting(&dials))).await;
         // Bootstrap, calls, produce, rebalance, member and fetch.
         assert_eq!(dials.get(), 6);
@@ -112,7 +116,8 @@ async fn sessions_are_renewed_without_failing_requests() {
         new_topic(&kafka).await;
     };
     let the_provider_is_down = async {
-        let (long, calls) = (Security { session: Some(4 * SESSION), ..secured() }.start(), Count::default());
+        let long = Security { session: Some(4 * SESSION), ..secured() }.start();
+        let calls = Count::default();
         let counted = calls.clone();
         let token =
             move || if counted.add() < 2 { Ok(Token::new("valid.alice")) } else { Err("down".into()) };

@@ -18,7 +18,8 @@ pub(super) fn properties(address: &str, text: &str) -> Result<KafkaBuilder, Erro
 #[tokio::test]
 async fn properties_of_both_libraries_work_and_combine_with_the_builder() {
     let authority = Authority::new();
-    let (ca, own) = (authority.pem(), authority.sign("alice"));
+    let ca = authority.pem();
+    let own = authority.sign("alice");
     let tls = Some(authority.server_with(&own, true));
     let broker =
         Security { tls, mechanisms: &["PLAIN"], users: &[("alice", " hunter2 ")], ..Security::default() }
@@ -34,7 +35,8 @@ async fn properties_of_both_libraries_work_and_combine_with_the_builder() {
         "{files}|sasl.username=alice|sasl.password= hunter2 |sasl.mechanisms=PLAIN|\
          ssl.endpoint.identification.algorithm=none|security.protocol=sasl_ssl"
     );
-    let (tls, sasl) = (Tls::new().server_name("localhost"), Sasl::plain("alice", " hunter2 "));
+    let tls = Tls::new().server_name("localhost");
+    let sasl = Sasl::plain("alice", " hunter2 ");
     for builder in [
         read(&java),
         read(&librdkafka),

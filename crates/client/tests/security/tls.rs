@@ -21,7 +21,8 @@ fn trusting(pem: &str) -> Tls {
 #[tokio::test]
 async fn the_certificate_of_the_broker_is_checked() {
     let authority = Authority::new();
-    let (broker, right) = (start(&authority, false), trusting(&authority.pem()));
+    let broker = start(&authority, false);
+    let right = trusting(&authority.pem());
     let with = |tls| client(&broker).tls(tls);
     check_round_trip(with(right.clone())).await;
     check_round_trip(with(right.clone()).dialer(counting(&Count::default()))).await;
@@ -34,7 +35,8 @@ async fn the_certificate_of_the_broker_is_checked() {
 
 #[tokio::test]
 async fn a_self_signed_certificate_must_be_trusted_valid_and_for_this_name() {
-    let (valid, expired) = (Authority::self_signed(4000), Authority::self_signed(2000));
+    let valid = Authority::self_signed(4000);
+    let expired = Authority::self_signed(2000);
     let [broker, old] = [&valid, &expired].map(|pem| {
         Security { tls: Some(Authority::new().server_with(pem, false)), ..Security::default() }.start()
     });
@@ -61,8 +63,11 @@ async fn tls_on_one_side_is_told_apart_from_an_outage() {
 
 #[tokio::test]
 async fn changed_files_take_effect_unless_they_are_unusable() {
-    let (authority, other, dir) = (Authority::new(), Authority::new(), tempfile::tempdir().unwrap());
-    let (broker, own) = (start(&authority, true), tempfile::NamedTempFile::new().unwrap());
+    let authority = Authority::new();
+    let other = Authority::new();
+    let dir = tempfile::tempdir().unwrap();
+    let broker = start(&authority, true);
+    let own = tempfile::NamedTempFile::new().unwrap();
     let reason = check_refused(client(&broker).tls(trusting(&authority.pem())), "client certificate").await;
     assert_eq!(reason, Some(Reason::ClientCertificateRefused));
     fs::write(dir.path().join("old.pem"), other.pem()).unwrap();
@@ -81,7 +86,9 @@ async fn changed_files_take_effect_unless_they_are_unusable() {
 #[tokio::test]
 async fn files_work_as_people_save_them_or_the_error_says_why_not() {
     let authority = Authority::new();
-    let (broker, pem, tls) = (start(&authority, true), authority.sign("alice"), trusting(&authority.pem()));
+    let broker = start(&authority, true);
+    let pem = authority.sign("alice");
+    let tls = trusting(&authority.pem());
     let windows = format!("\u{feff}Bag Attributes\n{}", pem.replace('\n', "\r\n"));
     let utf16 = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let lines = ["", " ", "\\n", " \\\n  "].map(|end| pem.replace('\n', end).into_bytes());

@@ -137,7 +137,8 @@ async fn offsets_take_effect_with_the_commit_and_consumers_wait_for_it() {
         let protocols = [GroupProtocol::Classic, GroupProtocol::Consumer];
         for protocol in &protocols[..if env::var_os("OTTLA_NO_KIP848").is_some() { 1 } else { 2 }] {
             let subject = TestTopic::at(address).await;
-            let (mut producer, topic) = (subject.producer().await, &*subject.name);
+            let mut producer = subject.producer().await;
+            let topic = &*subject.name;
             subject.commit(&mut producer, "one").await;
             subject.commit(&mut producer, "two").await;
             let mut member = subject.consumer().group_protocol(*protocol).subscribe([topic]).unwrap();
@@ -203,7 +204,8 @@ async fn a_timeout_aborts_and_fences() {
 async fn an_administrator_finds_and_aborts_a_transaction() {
     on_real(async |address| {
         let subject = TestTopic::at(address).await;
-        let (admin, name) = (subject.kafka.admin(), &*subject.name);
+        let admin = subject.kafka.admin();
+        let name = &*subject.name;
         let unknown = admin.abort_transaction(name).await.unwrap_err();
         assert_eq!(unknown.code_name(), Some("TRANSACTIONAL_ID_NOT_FOUND"));
         let mut producer = subject.producer().await;

@@ -109,7 +109,8 @@ async fn an_unknown_commit_can_only_be_repeated() {
 async fn a_repeated_request_cannot_join_the_next_transaction() {
     for api in [ApiKey::ADD_PARTITIONS_TO_TXN, ApiKey::ADD_OFFSETS_TO_TXN, ApiKey::TXN_OFFSET_COMMIT] {
         let (subject, cluster) = start().await;
-        let (mut producer, group) = (subject.producer().await, GroupMetadata::without_member(&subject.name));
+        let mut producer = subject.producer().await;
+        let group = GroupMetadata::without_member(&subject.name);
         let _fault = cluster.on_request(once(api), Action::LoseRequest);
         let transaction = producer.begin().await.unwrap();
         transaction.send(subject.record("one")).await.unwrap();
@@ -125,7 +126,8 @@ async fn a_repeated_request_cannot_join_the_next_transaction() {
 #[tokio::test]
 async fn cancelled_calls_are_not_taken_for_success_or_failure() {
     let (subject, cluster) = start().await;
-    let (mut producer, group) = (subject.producer().await, GroupMetadata::without_member(&subject.name));
+    let mut producer = subject.producer().await;
+    let group = GroupMetadata::without_member(&subject.name);
     let held = cluster.on_request(once(ApiKey::TXN_OFFSET_COMMIT), Action::Hold);
     let transaction = producer.begin().await.unwrap();
     tokio::select! {
@@ -191,7 +193,8 @@ async fn a_transaction_survives_its_coordinator_but_not_its_timeout() {
 #[tokio::test]
 async fn a_member_that_has_joined_again_cannot_commit_its_earlier_records() {
     let (subject, cluster) = start().await;
-    let (mut producer, name) = (subject.producer().await, &*subject.name);
+    let mut producer = subject.producer().await;
+    let name = &*subject.name;
     subject.commit(&mut producer, "input").await;
     let mut member = subject.consumer().subscribe([name]).unwrap();
     member.recv().await.unwrap();

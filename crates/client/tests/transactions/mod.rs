@@ -70,7 +70,8 @@ impl TestTopic {
     async fn values(&self, partition: i32) -> Vec<String> {
         let last = Record::new(&self.name).partition(partition);
         let last = self.kafka.producer().build().unwrap().send(last).await.unwrap().offset;
-        let (mut consumer, mut values) = (self.consumer().build().unwrap(), Vec::new());
+        let mut consumer = self.consumer().build().unwrap();
+        let mut values = Vec::new();
         consumer.assign([(&*self.name, partition, StartAt::Earliest)]);
         loop {
             let record = consumer.recv_timeout(PATIENCE).await.unwrap().expect("a transaction stays open");

@@ -10,7 +10,8 @@ use super::{PATIENCE, TestTopic};
 
 #[test]
 fn an_open_transaction_and_an_unanswered_commit_survive_a_restart() {
-    let (dir, proxy) = (tempfile::tempdir().unwrap(), Proxy::to((Ipv4Addr::LOCALHOST, 0).into()));
+    let dir = tempfile::tempdir().unwrap();
+    let proxy = Proxy::to((Ipv4Addr::LOCALHOST, 0).into());
     let start = || {
         let setup = Setup { advertise: Some(("127.0.0.1", proxy.address().port())), ..Setup::default() };
         let broker = TestBroker::in_directory_with(dir.path(), &setup);

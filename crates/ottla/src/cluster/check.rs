@@ -15,7 +15,8 @@ use crate::storage::DAMAGED;
 
 /// Prints the report. The exit code is that of `ottla storage check`.
 pub(super) fn run(config: &Config, reads_records: bool) -> Result<ExitCode, ServeError> {
-    let (database, bucket) = (super::database(config, None)?, super::bucket(config)?);
+    let database = super::database(config, None)?;
+    let bucket = super::bucket(config)?;
     let runtime = Builder::new_current_thread().enable_all().build().map_err(ServeError::System)?;
     let (report, topics) = runtime.block_on(async {
         let _first = database.connect(IncarnationId(0)).await?;

@@ -128,7 +128,8 @@ const MISMATCH: Fault = Fault {
 /// # Errors
 /// If a URL or a variable is invalid.
 pub fn examine(flags: &mut Flags) -> Result<(), ServeError> {
-    let (cluster, bucket) = (flags.cluster.clone(), flags.bucket.clone());
+    let cluster = flags.cluster.clone();
+    let bucket = flags.bucket.clone();
     if cluster.is_none() && bucket.is_none() {
         return Ok(());
     }
@@ -170,7 +171,9 @@ pub(super) async fn check_database(
     mut settings: BrokerSettings,
     meta: &mut Option<Arc<dyn Meta>>,
 ) -> Check {
-    let (name, mut primaries, mut errors) = (database.to_string(), 0, Vec::new());
+    let name = database.to_string();
+    let mut primaries = 0;
+    let mut errors = Vec::new();
     for server in 0..database.servers() {
         match database.connect_to(server, IncarnationId(0)).await {
             Ok(Some(primary)) => (primaries, *meta) = (primaries + 1, Some(primary)),

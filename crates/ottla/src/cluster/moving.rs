@@ -47,11 +47,14 @@ async fn complete(begun: &Move) -> Result<Vec<i32>, JoinError> {
     let clock = SystemClock::new();
     let line =
         |objects, bytes| say(&format!("copied and verified {}, {bytes} bytes", counted(objects, "object")));
-    let (mut objects, mut bytes, mut reported_at) = (0, 0_u64, clock.monotonic());
+    let mut objects = 0;
+    let mut bytes = 0_u64;
+    let mut reported_at = clock.monotonic();
     // Brokers that stop during the first round leave objects for a second one.
     for _ in 0..3 {
         let mut count = |size: u64| {
-            (objects, bytes) = (objects + 1, bytes + size);
+            objects += 1;
+            bytes += size;
             if clock.monotonic() >= reported_at + PROGRESS_INTERVAL {
                 reported_at = clock.monotonic();
                 line(objects, bytes);

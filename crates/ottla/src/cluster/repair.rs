@@ -26,8 +26,10 @@ use crate::{
 
 /// Asks first, unless `is_confirmed`. The exit codes are those of `ottla storage repair`.
 pub(super) fn run(config: &Config, reads_records: bool, is_confirmed: bool) -> Result<ExitCode, ServeError> {
-    let (database, bucket) = (super::database(config, None)?, super::bucket(config)?);
-    let (random, has_bucket) = (SystemRandom::open().map_err(ServeError::System)?, bucket.is_some());
+    let database = super::database(config, None)?;
+    let bucket = super::bucket(config)?;
+    let random = SystemRandom::open().map_err(ServeError::System)?;
+    let has_bucket = bucket.is_some();
     let runtime = Builder::new_current_thread().enable_all().build().map_err(ServeError::System)?;
     let outcome = runtime.block_on(async {
         let objects = bucket.unwrap_or_else(|| Arc::new(database.blobs()));

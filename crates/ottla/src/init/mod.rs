@@ -71,7 +71,8 @@ pub fn run(flags: &Flags) -> ExitCode {
 
 /// Writes the configuration of a broker for this machine alone. Returns the lines to print.
 fn open(flags: &Flags) -> Result<Vec<String>, Failure> {
-    let (dir, mut files) = (working_directory()?, NewFiles::default());
+    let dir = working_directory()?;
+    let mut files = NewFiles::default();
     let text = settings::general(&dir, &settings::open(flags.mqtt));
     files.write(Path::new(CONFIG_FILE), &text, 0o644)?;
     files.keep();
@@ -91,7 +92,8 @@ fn open(flags: &Flags) -> Result<Vec<String>, Failure> {
 fn secure(flags: &Flags, address: &HostPort) -> Result<Vec<String>, Failure> {
     let service = flags.service.then(service_account).transpose()?;
     let dir = if flags.service { SERVICE_DIR.into() } else { working_directory()? };
-    let (config, tls) = (dir.join(CONFIG_FILE), dir.join(TLS_DIR));
+    let config = dir.join(CONFIG_FILE);
+    let tls = dir.join(TLS_DIR);
     let password = password::generate().map_err(Failure::other)?;
     let added = settings::secure(address, flags.mqtt, &tls.join(authority::BROKER_FILE), &password);
 
@@ -206,10 +208,12 @@ fn add_profile(
 ) -> Result<(String, Option<String>), Failure> {
     let mut files = NewFiles::default();
     let names = ProfileFile::edit(path, |file| {
-        let (taken, earlier) = (file.names()?, file.current()?);
+        let taken = file.names()?;
+        let earlier = file.current()?;
         // The profile has its own copy, because only root and the service can read /etc/ottla.
         let copy = |name: &str| format!("{name}-ca.crt");
-        let (mut name, mut number) = (address.host.clone(), 1);
+        let mut name = address.host.clone();
+        let mut number = 1;
         while taken.contains(&name) || path.with_file_name(copy(&name)).exists() {
             number += 1;
             name = format!("{}-{number}", address.host);

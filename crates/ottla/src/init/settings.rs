@@ -71,7 +71,9 @@ pub fn secure(address: &HostPort, has_mqtt: bool, keystore: &Path, password: &st
         Err(_) if address.host == "localhost" => ("127.0.0.1", "on this machine only"),
         _ => ("", "on all interfaces"),
     };
-    let (port, keystore, off) = (address.port, path_string(keystore), if has_mqtt { "" } else { "#" });
+    let port = address.port;
+    let keystore = path_string(keystore);
+    let off = if has_mqtt { "" } else { "#" };
     format!(
         r#"# Clients need TLS and a password. The broker listens {reach}.
 listen = "SASL_SSL://{host}:{port}"

@@ -14,7 +14,8 @@ use crate::{
 
 #[test]
 fn a_restored_backup_continues_every_feature() {
-    let (web, copy) = (start(filled()), dir());
+    let web = start(filled());
+    let copy = dir();
     transact(web.broker.client(), "orders", "open", None);
     transact(web.broker.client(), "later", "undecided", None);
     says(&storage(&web.dir, "backup backup"), &["copied"]);
@@ -62,7 +63,8 @@ fn a_repair_explains_each_loss_and_every_feature_continues() {
 
 #[test]
 fn an_export_names_all_that_stays_behind_and_an_import_keeps_the_rest() {
-    let (web, copy) = (start(filled()), dir());
+    let web = start(filled());
+    let copy = dir();
     hold_schedule(&web);
     check(&web, "echo waits | ottla produce held -q; ottla storage backup backup >out", "");
     check(
@@ -104,7 +106,8 @@ fn an_import_joins_the_features_of_a_data_directory() {
         "ottla topic create view out -p 1 >out; echo theirs | ottla produce out -q; ottla consume out -g q -n 1",
         "theirs",
     );
-    let (other, home) = (stop(other), filled());
+    let other = stop(other);
+    let home = filled();
     says(&storage(&other, "export kafka"), &["exported"]);
     let import = format!("import '{}/kafka'", other.path().display());
     says(&storage(&home, &import), &["already has the topic view", "[exit 4]"]);

@@ -50,7 +50,8 @@ fn stop(web: Web) -> TempDir {
 /// A copy of the directory that [`fill`] leaves.
 fn filled() -> TempDir {
     static ARCHIVE: LazyLock<Vec<u8>> = LazyLock::new(|| {
-        let (home, args) = (stop(fill()), ["-cf", "-", "--exclude=state.db-reserve", "ottla-data"]);
+        let home = stop(fill());
+        let args = ["-cf", "-", "--exclude=state.db-reserve", "ottla-data"];
         Command::new("tar").args(args).current_dir(&home).output().unwrap().stdout
     });
     let copy = dir();
@@ -125,7 +126,8 @@ fn transact(mut client: TestClient, topic: &'static str, value: &'static str, co
         ..Default::default()
     };
     let answer = client.call(4, &init);
-    let (producer_id, producer_epoch) = (answer.producer_id, answer.producer_epoch);
+    let producer_id = answer.producer_id;
+    let producer_epoch = answer.producer_epoch;
     let mut batch = BatchBuilder::new()
         .producer(ProducerId(producer_id), ProducerEpoch(producer_epoch), Sequence(0))
         .transactional();

@@ -92,7 +92,8 @@ fn write_old(client: &mut TestClient, topic: &'static str) -> ErrorCode {
 
 /// The offsets and values that a client of Kafka 0.8 reads.
 fn read_old(client: &mut TestClient, topic: &'static str) -> String {
-    let (mut all, mut fetch_offset) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut fetch_offset = 0;
     loop {
         let partitions =
             vec![FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() }];

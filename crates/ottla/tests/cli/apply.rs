@@ -25,8 +25,10 @@ fn write(shell: &Shell, text: &str) {
 
 #[test]
 fn an_export_rebuilds_the_cluster() {
-    let (source, target) = (broker(), broker());
-    let (shell, target) = (Shell::new(source.address()), target.address());
+    let source = broker();
+    let target = broker();
+    let shell = Shell::new(source.address());
+    let target = target.address();
     let commands = r#"set -e; {
         ottla topic create a.b -p 3 --set order.view=all --set retention.bytes=1GiB --set min.cleanable.dirty.ratio=1
         ottla config set --topic all retention.ms=-1
@@ -145,7 +147,8 @@ fn the_command_loses_its_access_only_with_consent_and_in_its_last_step() {
     let shell = Shell::new(broker.address());
     let all =
         |user: &str, resource: &str| format!("[[acls]]\nuser = '{user}'\noperation = 'all'\n{resource}\n");
-    let (everyone, other) = (all("*", "cluster = true"), all("other", "cluster = true"));
+    let everyone = all("*", "cluster = true");
+    let other = all("other", "cluster = true");
     let apply = format!("ottla apply f {LOGIN} >/dev/null");
     write(&shell, &format!("{everyone}deny = true"));
     shell.check(&format!("{apply} 2>&1"), "[exit 6]");

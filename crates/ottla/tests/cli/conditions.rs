@@ -51,7 +51,8 @@ fn doctor_does_not_call_a_bucket_well_before_its_first_scrub() {
 #[test]
 fn doctor_shows_a_cause_that_it_does_not_know_with_its_age_and_its_gaps() {
     let (broker, clock, shell) = with_manual_clock();
-    let (table, address) = (broker.broker().conditions(), broker.address());
+    let table = broker.broker().conditions();
+    let address = broker.address();
     for _ in 0..2 {
         table.raise(&NEW, Case::of_broker(&"it fails").with_argument("-it's"));
         clock.advance(MINUTE);

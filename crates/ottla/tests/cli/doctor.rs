@@ -31,8 +31,11 @@ const TIMEOUT: &str = "--timeout 60s";
 
 #[test]
 fn each_bootstrap_address_is_tried() {
-    let (broker, other) = (TestBroker::start(&[]), Cluster::builder().start());
-    let (shell, good, closed) = (Shell::new(broker.address()), broker.address(), Proxy::to(broker.address()));
+    let broker = TestBroker::start(&[]);
+    let other = Cluster::builder().start();
+    let shell = Shell::new(broker.address());
+    let good = broker.address();
+    let closed = Proxy::to(broker.address());
     shell.check(&format!("ottla doctor -b localhost:{} | tail -1", good.port()), "All is well.");
 
     closed.refuse();
@@ -41,7 +44,8 @@ fn each_bootstrap_address_is_tried() {
         stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").ok()
     });
     // DNS cannot encode this name, so no query is sent.
-    let (name, closed) = ("x".repeat(64), closed.address());
+    let name = "x".repeat(64);
+    let closed = closed.address();
     let expected = [
         &*format!("unresolved|{name}:9092|[..]|nslookup {name}"),
         &format!("unreachable|{closed}|[..]refused[..]|ottla serve --listen {closed}"),
@@ -57,8 +61,10 @@ fn each_bootstrap_address_is_tried() {
 
 #[test]
 fn an_advertised_address_may_differ_but_must_lead_to_its_broker() {
-    let (cluster, other) = (Cluster::builder().nodes(1).start(), TestBroker::start(&[]));
-    let (shell, proxy) = (Shell::new(cluster.address(1)), Proxy::to(cluster.address(1)));
+    let cluster = Cluster::builder().nodes(1).start();
+    let other = TestBroker::start(&[]);
+    let shell = Shell::new(cluster.address(1));
+    let proxy = Proxy::to(cluster.address(1));
     cluster.advertise(1, proxy.address());
     check(&shell, "", &[]);
     shell.check("ottla doctor | grep -c 'both work'", "1");
@@ -80,7 +86,8 @@ fn an_advertised_address_may_differ_but_must_lead_to_its_broker() {
 #[test]
 fn the_suggestions_lead_through_tls_and_sasl() {
     let authority = Authority::new();
-    let (mechanisms, users) = (&["PLAIN"], &[("USER", "PASSWORD")]);
+    let mechanisms = &["PLAIN"];
+    let users = &[("USER", "PASSWORD")];
     let broker = Security { tls: Some(authority.server()), mechanisms, users, ..Security::default() }.start();
     let shell = Shell::new(format!("localhost:{}", broker.address().port()));
     fs::write(shell.dir.path().join("CA.pem"), authority.pem()).unwrap();
@@ -371,7 +378,8 @@ fn sick_broker(mut stream: TcpStream, controller_id: i32) -> Option<()> {
         isr_nodes: vec![id],
         ..Default::default()
     };
-    let (name, partitions) = (Some("__consumer_offsets".into()), vec![partition(1), partition(2)]);
+    let name = Some("__consumer_offsets".into());
+    let partitions = vec![partition(1), partition(2)];
     let topics = vec![MetadataResponseTopic { name, is_internal: true, partitions, ..Default::default() }];
     let metadata = MetadataResponse { brokers, controller_id, topics, ..Default::default() };
 
@@ -389,7 +397,9 @@ fn sick_broker(mut stream: TcpStream, controller_id: i32) -> Option<()> {
         let mut frame = Vec::new();
         (&stream).take(u32::from_be_bytes(length).into()).read_to_end(&mut frame).ok()?;
         let header = RequestFrame::decode(&frame.into()).ok()?.header;
-        let (out, id, version) = (&mut Encoder::new(), header.correlation_id, header.api_version);
+        let out = &mut Encoder::new();
+        let id = header.correlation_id;
+        let version = header.api_version;
         match header.api_key {
             ApiKey::API_VERSIONS => encode_response(out, id, version, &versions).unwrap(),
             ApiKey::METADATA => encode_response(out, id, version, &metadata).unwrap(),

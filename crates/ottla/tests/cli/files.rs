@@ -16,10 +16,8 @@ fn the_files_of_kcat_and_confluent_work_or_the_error_names_the_cause() {
         let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanisms=PLAIN\nsasl.username=shop\n";
         fs::write(shell.dir.path().join("client"), format!("{login}{more}")).unwrap();
     };
-    let (list, hint) = (
-        "ottla topic list -o json --properties=~/client",
-        "[..]client:4: sasl.password has a backslash. [..]",
-    );
+    let list = "ottla topic list -o json --properties=~/client";
+    let hint = "[..]client:4: sasl.password has a backslash. [..]";
 
     save(r"sasl.password=p\ass");
     shell.check(list, &format!("ottla: [..]\n  Check the [..]\n{hint}\n[exit 7]"));
@@ -119,8 +117,10 @@ fn a_reset_takes_its_own_group_from_an_export_of_several() {
 
 #[test]
 fn a_renewed_certificate_counts_behind_the_expired_one() {
-    let (dir, authority) = (dir(), Authority::new());
-    let (own, trusted) = (dir.path().join("own.pem"), dir.path().join("ca.pem"));
+    let dir = dir();
+    let authority = Authority::new();
+    let own = dir.path().join("own.pem");
+    let trusted = dir.path().join("ca.pem");
     fs::write(&own, authority.sign_until("shop", &[2000, 3000])).unwrap();
     fs::write(&trusted, authority.pem()).unwrap();
     let own = format!("ssl.keystore.location={}", own.display());

@@ -190,7 +190,8 @@ fn editing_profiles_keeps_the_comments_and_the_other_profiles() {
 
 #[test]
 fn the_current_profile_applies_only_if_nothing_else_names_a_cluster() {
-    let (shell, broker) = (shell(), ottla_testing_internal::TestBroker::start(&[]));
+    let shell = shell();
+    let broker = ottla_testing_internal::TestBroker::start(&[]);
     let address = broker.address();
     // Any command that uses this profile fails before it connects.
     let profiles = "current-profile = 'p'\\n[p]\\nunknown = 1\\n";

@@ -27,7 +27,8 @@ fn profiles_files_and_flags_give_the_address_and_the_credentials() {
         ..Security::default()
     }
     .start();
-    let (other, port) = (Broker::start(), broker.address().port());
+    let other = Broker::start();
+    let port = broker.address().port();
     let shell = Shell::new(other.bootstrap_servers());
     let dir = shell.dir.path().join(".config/ottla");
     fs::create_dir_all(&dir).unwrap();

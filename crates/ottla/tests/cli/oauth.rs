@@ -53,7 +53,8 @@ fn provider(statuses: &'static [u16], body: &'static str) -> (String, JoinHandle
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/token", listener.local_addr().unwrap());
     let serve = move |status: &u16| {
-        let (mut stream, mut request) = (BufReader::new(listener.accept().unwrap().0), String::new());
+        let mut stream = BufReader::new(listener.accept().unwrap().0);
+        let mut request = String::new();
         while stream.read_line(&mut request).unwrap() > 2 {}
         let length =
             request.lines().find_map(|it| it.strip_prefix("content-length: ")).unwrap().parse().unwrap();

@@ -7,10 +7,13 @@ use super::shell::Shell;
 
 #[test]
 fn no_command_uses_a_broker_of_another_cluster() {
-    let (other, third) = (TestBroker::start(&["node.id=1"]), TestBroker::start(&[]));
+    let other = TestBroker::start(&["node.id=1"]);
+    let third = TestBroker::start(&[]);
     let named = Cluster::builder().nodes(1).topic("orders", 1).start();
     named.advertise(1, other.address());
-    let (shell, named, third) = (Shell::new(other.address()), named.address(1), third.address());
+    let shell = Shell::new(other.address());
+    let named = named.address(1);
+    let third = third.address();
     shell.check(
         "ottla topic create orders >/dev/null && echo tea | ottla produce orders",
         "Wrote 1 record to orders.",

@@ -15,7 +15,8 @@ const LAG: &str = "ottla group list -o plain | cut -f5";
 /// The group `g` has committed in topic `a`. In `quiet`, it has only the position 2, and the records 3 to 5 wait there.
 fn start() -> (TestBroker, Shell) {
     let broker = TestBroker::start(&[]);
-    let (shell, mut member) = (Shell::new(broker.address()), broker.client());
+    let shell = Shell::new(broker.address());
+    let mut member = broker.client();
     shell.check(
         "for t in a quiet; do ottla topic create $t -p 1; done >/dev/null; seq 2 | ottla produce quiet -q",
         "",

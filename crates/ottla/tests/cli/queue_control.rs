@@ -120,8 +120,8 @@ fn old_letters_are_only_counted_and_their_mark_never_expires() {
     assert_eq!(broker.broker().conditions().cases("queue-old-letters")[0].detail, "open letters: 2");
 
     // Both groups get a commit from 1970.
-    let (store, topic) =
-        (broker.broker().storage().groups(), broker.broker().topics().named("dlq.q").unwrap().clone());
+    let store = broker.broker().storage().groups();
+    let topic = broker.broker().topics().named("dlq.q").unwrap().clone();
     shell.check("ottla group reset-offsets ordinary -t dlq.q --to 2 -y &>/dev/null", "");
     for group in ["ottla-resend.q", "ordinary"] {
         let mut rows =
@@ -249,7 +249,8 @@ fn a_deletion_cancels_the_letters_that_have_no_topic() {
 #[test]
 fn a_deletion_cancels_the_letters_and_retries_that_were_on_their_way() {
     let (broker, shell) = start(&[]);
-    let (store, topics) = (broker.storage().groups(), broker.broker().topics());
+    let store = broker.storage().groups();
+    let topics = broker.broker().topics();
     // The batches stay in the state between their two commits.
     tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -181,7 +181,8 @@ fn only_a_status_of_2xx_accepts_a_job() {
         // The worker first tries to connect.
         listener.accept().unwrap();
         [None, Some(302), Some(500), Some(204)].map(|status| {
-            let (mut stream, mut request) = (BufReader::new(listener.accept().unwrap().0), String::new());
+            let mut stream = BufReader::new(listener.accept().unwrap().0);
+            let mut request = String::new();
             while stream.read_line(&mut request).unwrap() > 2 {}
             stream.by_ref().take(5).read_to_string(&mut request).unwrap();
             match status {
@@ -350,7 +351,8 @@ fn a_wrong_url_or_header_is_refused() {
 #[test]
 fn a_worker_outlasts_a_restart_of_the_broker() {
     let site = Server::builder().temporary().faults(true).start_blocking().unwrap();
-    let (shell, id) = (prepare(site.bootstrap(), ""), site.brokers()[0].0);
+    let shell = prepare(site.bootstrap(), "");
+    let id = site.brokers()[0].0;
     let script = &format!(
         "echo slow | ottla produce q -q; ottla queue work q -- ./job 2>log &
         eventually '[ $(wc -l < started) = 2 ]'; {}; kill $!; wait $! && cut -d' ' -f1 started | sort",
@@ -385,7 +387,8 @@ fn in_a_cluster_a_worker_holds_only_its_running_jobs() {
 #[test]
 fn a_running_job_does_not_start_again_after_a_restart_of_the_broker() {
     let site = Server::builder().temporary().faults(true).start_blocking().unwrap();
-    let (shell, id) = (prepare(site.bootstrap(), "-p 1"), site.brokers()[0].0);
+    let shell = prepare(site.bootstrap(), "-p 1");
+    let id = site.brokers()[0].0;
     let script = &format!(
         "echo slow | ottla produce q -q; ottla queue work q -j 3 -- ./job 2>log &
          eventually 'grep after started'; {}; touch go; {}; kill $!; wait $! && cut -d' ' -f1 started",
@@ -419,7 +422,8 @@ fn a_url_gets_the_content_type_and_can_ask_for_a_pause() {
         listener.accept().unwrap();
         ["429 X\r\nRetry-After: 2", "204 X", "500 X\r\nRetry-After: 2", "400 X\r\n\r\nno such user"].map(
             |response| {
-                let (mut stream, mut request) = (BufReader::new(listener.accept().unwrap().0), String::new());
+                let mut stream = BufReader::new(listener.accept().unwrap().0);
+                let mut request = String::new();
                 while stream.read_line(&mut request).unwrap() > 2 {}
                 stream.by_ref().take(1).read_to_string(&mut request).unwrap();
                 assert!(request.contains("content-type: application/json\r"), "{request}");

@@ -53,7 +53,8 @@ fn append(shell: &Shell, records: &[Value]) {
 
 #[test]
 fn a_topic_of_another_cluster_is_replayed_and_caught_up_with() {
-    let ((old, source), (_new, shell)) = (start(), start());
+    let (old, source) = start();
+    let (_new, shell) = start();
     let import = format!("{IMPORT} --from {}", old.address());
     let references = json!([{"name": "Size", "subject": "size", "version": 3}]);
     append(
@@ -136,7 +137,8 @@ fn answer(target: &str) -> Option<Value> {
 
 #[test]
 fn a_registry_is_read_with_its_password() {
-    let ((_broker, shell), listener) = (start(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let (_broker, shell) = start();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let import = format!("ottla schema import http://{}", listener.local_addr().unwrap());
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
@@ -162,7 +164,8 @@ fn a_registry_is_read_with_its_password() {
 #[test]
 fn a_version_that_was_written_twice_is_reported() {
     let (_broker, shell) = start();
-    let (int, long) = (r#""int""#, r#""long""#);
+    let int = r#""int""#;
+    let long = r#""long""#;
     append(
         &shell,
         &[

@@ -54,7 +54,8 @@ impl Shell {
 }
 
 pub fn matches(actual: &str, expected: &str) -> bool {
-    let (actual, expected) = (actual.trim_end().lines(), expected.trim_end().lines());
+    let actual = actual.trim_end().lines();
+    let expected = expected.trim_end().lines();
     actual.clone().count() == expected.clone().count()
         && actual.zip(expected).all(|(line, it)| line_matches(line, it))
 }

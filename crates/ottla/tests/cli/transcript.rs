@@ -37,7 +37,8 @@ fn schema() {
 fn replay(name: &str) {
     let path = format!("{ROOT}/tests/cli/transcripts/{name}.txt");
     let text = fs::read_to_string(&path).unwrap();
-    let (mut updated, mut differences) = (String::new(), String::new());
+    let mut updated = String::new();
+    let mut differences = String::new();
     on_empty_broker(|shell| {
         let mut lines = text.split_inclusive('\n').peekable();
         while let Some(line) = lines.next() {
@@ -129,7 +130,8 @@ fn on_empty_broker(test: impl FnOnce(&Shell)) {
         let broker = TestBroker::start(&[authorizer, "super.users=User:ANONYMOUS", "node.id=1"]);
         return test(&Shell::new(broker.address()));
     };
-    let (_turn, shell) = (EXTERNAL.lock(), Shell::new(address));
+    let _turn = EXTERNAL.lock();
+    let shell = Shell::new(address);
     for kind in ["group", "topic"] {
         let script = format!(
             "ottla {kind} list -o plain | cut -f1 | xargs -rd '\\n' ottla {kind} delete -y >/dev/null"

@@ -45,7 +45,8 @@ fn produce(address: SocketAddr, megabytes: usize) {
                     vec![TopicProduceData { name: "load".into(), partition_data, ..Default::default() }];
                 let request =
                     ProduceRequest { acks: -1, timeout_ms: 60_000, topic_data, ..Default::default() };
-                let (mut client, mut sent) = (TestClient::connect(address), VecDeque::new());
+                let mut client = TestClient::connect(address);
+                let mut sent = VecDeque::new();
                 for left in (0..megabytes / CONNECTIONS as usize).rev() {
                     sent.push_back(client.send(9, &request));
                     while sent.len() >= IN_FLIGHT || (left == 0 && !sent.is_empty()) {
@@ -98,24 +99,28 @@ fn single_cpu_ms(megabytes: usize) -> f64 {
 fn a_broker_keeps_its_budget_and_writes_few_rows() {
     let megabytes: usize = env::var("OTTLA_CLUSTER_MEGABYTES").map_or(320, |it| it.parse().unwrap());
     let deployment = Deployment::start_with(1, "256MiB");
-    let (broker, number) =
-        (&deployment.brokers[0], |sql: &str| deployment.sql(sql).trim().parse::<f64>().unwrap());
+    let broker = &deployment.brokers[0];
+    let number = |sql: &str| deployment.sql(sql).trim().parse::<f64>().unwrap();
     deployment.ask(0, &format!("topic create load --partitions {CONNECTIONS}"));
     broker.to_s3.delay(Direction::ToClient, Duration::from_millis(100));
-    let (began, before) = (Instant::now(), cpu_ms(broker.pid()));
+    let began = Instant::now();
+    let before = cpu_ms(broker.pid());
     produce(broker.address, megabytes);
-    let (seconds, until_acknowledged) = (began.elapsed().as_secs_f64(), cpu_ms(broker.pid()) - before);
+    let seconds = began.elapsed().as_secs_f64();
+    let until_acknowledged = cpu_ms(broker.pid()) - before;
     // A segment has 33 of these batches.
     let segments = (megabytes / CONNECTIONS as usize - 1) / 33 * CONNECTIONS as usize;
     assert!(
         eventually(|| number("SELECT count(*) FROM ottla.segment") >= segments as f64),
         "the segments are cut"
     );
-    let (cluster, peak) = (cpu_ms(broker.pid()) - before, peak_mib(broker.pid()));
-    let (commits, rows) =
-        (number("SELECT sum(commits) FROM ottla.commit_count"), number("SELECT count(*) FROM ottla.segment"));
+    let cluster = cpu_ms(broker.pid()) - before;
+    let peak = peak_mib(broker.pid());
+    let commits = number("SELECT sum(commits) FROM ottla.commit_count");
+    let rows = number("SELECT count(*) FROM ottla.segment");
 
-    let (single, gigabytes) = (single_cpu_ms(megabytes), megabytes as f64 / 1000.0);
+    let single = single_cpu_ms(megabytes);
+    let gigabytes = megabytes as f64 / 1000.0;
     println!("{:.0} MB/s; peak memory {peak} MiB", megabytes as f64 / seconds);
     println!(
         "{:.1} acknowledging statements a second; {:.1} segment rows per GB",

@@ -61,7 +61,9 @@ impl Deployment {
     pub fn prepare(brokers: i32, memory: &'static str) -> Self {
         static TURNS: Mutex<()> = Mutex::new(());
         let _alone = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
-        let (postgres, s3, logs) = (PostgresServer::start(), S3Server::start(), tempfile::tempdir().unwrap());
+        let postgres = PostgresServer::start();
+        let s3 = S3Server::start();
+        let logs = tempfile::tempdir().unwrap();
         let broker = |id| Broker {
             id,
             address: ([127, 0, 0, 1], 0).into(),
@@ -71,8 +73,9 @@ impl Deployment {
             process: None,
             output: logs.path().join(format!("broker-{id}")),
         };
-        let (brokers, database, bucket) =
-            ((1..=brokers).map(broker).collect(), postgres.create_database(), s3.new_url());
+        let brokers = (1..=brokers).map(broker).collect();
+        let database = postgres.create_database();
+        let bucket = s3.new_url();
         Self {
             brokers,
             postgres,

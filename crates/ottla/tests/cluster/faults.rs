@@ -38,7 +38,8 @@ fn rounds() -> usize {
 /// `OTTLA_CHECK_TIMES=1` even if there is only one.
 fn report(what: &str, mut times: Vec<Duration>, limit: Duration) {
     times.sort();
-    let (median, longest) = (times[times.len() / 2], times[times.len() - 1]);
+    let median = times[times.len() / 2];
+    let longest = times[times.len() - 1];
     let limit = if times.len() > 1 { limit } else { time_limit(limit).min(STALL_MAX) };
     println!("{what}: median {median:.2?} (limit {limit:?}), longest {longest:.2?}, {} rounds", times.len());
     assert!(longest < STALL_MAX && median <= limit, "{what}: {times:?}");
@@ -59,7 +60,8 @@ impl Member {
             ..Default::default()
         };
         let joined = client.call(3, &join);
-        let (generation_id, member_id) = (joined.generation_id, joined.member_id);
+        let generation_id = joined.generation_id;
+        let member_id = joined.member_id;
         let sync = SyncGroupRequest {
             group_id: group_id.clone(),
             generation_id,

@@ -66,10 +66,12 @@ impl Load {
             };
             partition_loads.extend((0..PARTITIONS).map(partition_load));
         }
-        let (partition_loads, is_over, addresses) =
-            (Arc::new(partition_loads), Arc::new(AtomicBool::new(false)), deployment.addresses());
+        let partition_loads = Arc::new(partition_loads);
+        let is_over = Arc::new(AtomicBool::new(false));
+        let addresses = deployment.addresses();
         let clients = thread::spawn({
-            let (partition_loads, is_over) = (partition_loads.clone(), is_over.clone());
+            let partition_loads = partition_loads.clone();
+            let is_over = is_over.clone();
             move || {
                 let each =
                     partition_loads.iter().map(|partition_load| partition_load.run(&addresses, &is_over));
@@ -128,7 +130,8 @@ impl PartitionLoad {
         let producer = client().producer().delivery_timeout(PATIENCE * 2).build().unwrap();
         let write = async {
             for number in (0..).take_while(|_| !is_over.load(SeqCst)) {
-                let (record, began) = (Record::new(self.topic).partition(self.partition), Instant::now());
+                let record = Record::new(self.topic).partition(self.partition);
+                let began = Instant::now();
                 let offset = producer.send(record.value(self.value(number))).await.unwrap().offset;
                 assert_eq!(offset, Some(number as i64), "a record of {} is missing or doubled", self.topic);
                 self.stall.fetch_max(began.elapsed().as_millis() as u64, SeqCst);

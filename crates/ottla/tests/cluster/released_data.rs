@@ -23,8 +23,10 @@ use crate::serve::{
 
 /// Fills new servers from the archive, and starts a broker.
 fn restore(archive: &str, arguments: &'static [&'static str]) -> Deployment {
-    let (dir, mut deployment) = (unpack(archive), Deployment::prepare(1, "64MiB"));
-    let (dump, objects) = (dir.path().join("database.sql"), dir.path().join("bucket"));
+    let dir = unpack(archive);
+    let mut deployment = Deployment::prepare(1, "64MiB");
+    let dump = dir.path().join("database.sql");
+    let objects = dir.path().join("bucket");
     // A dump can be too long for an argument, so psql reads the file. It may run as another user.
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
     fs::write(&dump, format!("SET ROLE ottla;\n{}", fs::read_to_string(&dump).unwrap())).unwrap();

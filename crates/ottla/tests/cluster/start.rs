@@ -22,7 +22,8 @@ pub(super) fn check_refused(output: &Output, code: i32, advice: &str) {
 
 #[test]
 fn an_incomplete_configuration_is_refused_before_any_connection() {
-    let (database, bucket) = ("--cluster=postgres://me:secret@127.0.0.1:1/db", "--bucket=s3://bucket/prefix");
+    let database = "--cluster=postgres://me:secret@127.0.0.1:1/db";
+    let bucket = "--bucket=s3://bucket/prefix";
     let keys = S3Server::variables_at(([127, 0, 0, 1], 1).into());
     for (arguments, keys, advice) in [
         (&["--set=cluster.bucket=s3://bucket/prefix"][..], &keys[..], "add --cluster"),
@@ -49,8 +50,8 @@ fn a_broker_refuses_to_join_the_wrong_cluster() {
             .output()
             .unwrap()
     };
-    let (database, other) =
-        (deployment.postgres.url(&deployment.database), deployment.postgres.create_database());
+    let database = deployment.postgres.url(&deployment.database);
+    let other = deployment.postgres.create_database();
     check_refused(&serve(&database, &deployment.bucket, "1"), 4, "a running broker has the node id 1");
     check_refused(&serve(&database, &deployment.s3.new_url(), "2"), 4, "belongs to another bucket");
     check_refused(
@@ -110,7 +111,8 @@ fn a_repair_lists_stranded_objects_and_frees_them_only_when_confirmed() {
     // The command refuses a database until a broker has marked the bucket with it.
     assert!(eventually(|| repair(&[]) == nothing), "{:?}", repair(&[]));
 
-    let (url, variables) = (deployment.bucket.clone(), deployment.s3.variables());
+    let url = deployment.bucket.clone();
+    let variables = deployment.s3.variables();
     let bucket = S3::new(&S3Options { url, variables, ..S3Options::default() }).unwrap();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let key = "o/7fffffffffffffff/000000000001";

@@ -20,7 +20,8 @@ fn check(output: &Output, code: i32, expected: &str) {
 
 fn import_a_record(deployment: &Deployment) {
     let dir = dir();
-    let (data, input) = (dir.path().join("single"), dir.path().join("input"));
+    let data = dir.path().join("single");
+    let input = dir.path().join("input");
     let single = Ottla::start_on(dir.path(), &["--listen=127.0.0.1:0", "--data", data.to_str().unwrap()]);
     let at = format!("--bootstrap={}", single.addresses[0]);
     fs::write(&input, "tea\n").unwrap();
@@ -34,7 +35,8 @@ fn import_a_record(deployment: &Deployment) {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn records_survive_crashes_and_a_move_to_a_bucket() {
     let mut deployment = Deployment::prepare(2, "64MiB");
-    let (bucket, url) = (mem::take(&mut deployment.bucket), deployment.postgres.url(&deployment.database));
+    let bucket = mem::take(&mut deployment.bucket);
+    let url = deployment.postgres.url(&deployment.database);
     let without = |arguments: &[&str]| ottla(arguments).args(["--cluster", &url]).output().unwrap();
     import_a_record(&deployment);
     deployment.start_missing();

@@ -20,8 +20,8 @@ fn a_consumer_reads_through_the_broker_of_its_rack() {
     Builder::new_current_thread().enable_all().build().unwrap().block_on(async {
         let builder = Kafka::builder(deployment.addresses().iter().map(ToString::to_string));
         let client = builder.client_rack("zone-1").on_current_runtime().build().unwrap();
-        let (producer, mut consumer) =
-            (client.producer().build().unwrap(), client.consumer().build().unwrap());
+        let producer = client.producer().build().unwrap();
+        let mut consumer = client.consumer().build().unwrap();
         consumer.assign([0, 1, 2].map(|partition| ("orders", partition, StartAt::Earliest)));
         // The producer may compress, so the value must not repeat itself.
         let value = Vec::from_iter((1..=VALUE_BYTES as u64 / 8).flat_map(|it| {

@@ -80,7 +80,8 @@ fn large_batches_stay_in_their_zones() {
             (0..3).for_each(|partition| drop(scope.spawn(move || produce(zone, links, partition))));
         }
     });
-    let (crossed, batches) = (crossed(&deployment, &links) - before, 3 * ROUNDS * IN_FLIGHT);
+    let crossed = crossed(&deployment, &links) - before;
+    let batches = 3 * ROUNDS * IN_FLIGHT;
     let written = 3 * batches as u64 * BATCH_BYTES as u64;
     println!("{crossed} of {written} bytes have crossed a zone");
     assert!(crossed <= written / 20);
@@ -125,7 +126,8 @@ fn check_stand_in(mut client: TestClient, partition_index: i32, end: i64) {
 
     let partitions = vec![FetchPartition { partition_index, ..Default::default() }];
     let topics = vec![FetchTopic { topic_id: topic(&mut client).topic_id, partitions, ..Default::default() }];
-    let (group_id, member_id) = (Some("workers".into()), Some("worker".into()));
+    let group_id = Some("workers".into());
+    let member_id = Some("worker".into());
     let fetched = client.call(1, &ShareFetchRequest { group_id, member_id, topics, ..Default::default() });
     assert_eq!(fetched.responses[0].partitions[0].error_code, ErrorCode::INVALID_REQUEST);
 }

@@ -70,7 +70,8 @@ fn two_brokers_change_one_topic_at_once() {
         let value = (round * 1_000_000).to_string();
         thread::scope(|scope| {
             for (web, name) in brokers.iter().zip(["retention.ms", "retention.bytes"]) {
-                let (agent, url) = (&web.agent, format!("{}/api/v1/topics/a", web.url));
+                let agent = &web.agent;
+                let url = format!("{}/api/v1/topics/a", web.url);
                 let body = json!({"settings": {name: value}}).to_string();
                 scope.spawn(move || assert_eq!(agent.patch(url).send(body).unwrap().status(), 200));
             }

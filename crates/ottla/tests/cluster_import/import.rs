@@ -33,7 +33,8 @@ const TOPICS: [(&str, i32); 7] =
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn clients_find_everything_again_and_continue() {
-    let (site, dir) = (Site::new(), dir());
+    let site = Site::new();
+    let dir = dir();
     let data = dir.path().join("ottla-data");
     let import = ["cluster", "import", data.to_str().unwrap()];
     let broker = Ottla::start(dir.path(), &[AUTHORIZER, &["--set", "log.cleaner.backoff.ms=20"]].concat());
@@ -114,7 +115,10 @@ fn clients_find_everything_again_and_continue() {
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn brokers_refuse_an_interrupted_import_and_the_next_one_replaces_it() {
-    let (site, intact, damaged, single) = (Site::new(), released(), released(), released());
+    let site = Site::new();
+    let intact = released();
+    let damaged = released();
+    let single = released();
     let size = |path: &PathBuf| fs::metadata(path).unwrap().len();
     let segments = files(&damaged.path().join("logs")).into_keys();
     let largest =
@@ -158,7 +162,8 @@ fn brokers_refuse_an_interrupted_import_and_the_next_one_replaces_it() {
     let [web] = site.start_with(&[AUTHORIZER, &keeping].concat());
     let cwd = dir();
     let single = Ottla::start(cwd.path(), &[["--data", single.path().to_str().unwrap()], keeping].concat());
-    let (cluster, single) = (connect(&web.broker), (connect(&single), single));
+    let cluster = connect(&web.broker);
+    let single = (connect(&single), single);
     for (topic, partitions, count) in [("orders", 2, 600), ("compacted", 1, 600), ("trimmed", 1, 1496)] {
         let records = block_on(read(&cluster, topic, partitions, ReadCommitted));
         assert_eq!(records.len(), count);
@@ -173,7 +178,8 @@ fn brokers_refuse_an_interrupted_import_and_the_next_one_replaces_it() {
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn users_arrive_from_a_directory_that_no_broker_has_used() {
-    let (site, dir) = (Site::new(), dir());
+    let site = Site::new();
+    let dir = dir();
     let data = dir.path().join("data");
     let password = dir.path().join("password");
     fs::write(&password, "a secret").unwrap();
@@ -191,7 +197,8 @@ fn users_arrive_from_a_directory_that_no_broker_has_used() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn a_cluster_goes_on_compacting_an_imported_log() {
     const EAGER: &[&str] = &["--set", "log.cleaner.backoff.ms=20"];
-    let (site, dir) = (Site::new(), dir());
+    let site = Site::new();
+    let dir = dir();
     let offsets = |kafka: &Kafka, level| {
         Vec::from_iter(block_on(read(kafka, "states", 1, level)).into_iter().map(|it| it.1))
     };
@@ -249,7 +256,8 @@ fn a_cluster_goes_on_compacting_an_imported_log() {
 }
 
 async fn fill(kafka: &Kafka) {
-    let (admin, producer) = (kafka.admin(), kafka.producer().build().unwrap());
+    let admin = kafka.admin();
+    let producer = kafka.producer().build().unwrap();
     let topics = TOPICS.into_iter().skip(1).chain([("open", 1)]).map(|(name, partitions)| {
         let topic = NewTopic::new(name).partitions(partitions);
         match name {
@@ -309,7 +317,8 @@ async fn transact(kafka: &Kafka) {
 
 /// Collects everything that clients can see, with a label for each item.
 async fn observe(kafka: &Kafka) -> BTreeMap<String, String> {
-    let (admin, mut seen) = (kafka.admin(), BTreeMap::new());
+    let admin = kafka.admin();
+    let mut seen = BTreeMap::new();
     let mut note = |what: &str, value: &dyn std::fmt::Debug| seen.insert(what.into(), format!("{value:?}"));
     note("cluster id", &admin.describe_cluster().await.unwrap().cluster_id);
     note("offsets", &admin.list_group_offsets(["billing"]).await.unwrap());
@@ -351,7 +360,8 @@ async fn read(
 ) -> Vec<(i32, i64, i64, u32)> {
     let mut consumer = kafka.consumer().isolation_level(level).report_partition_ends(true).build().unwrap();
     consumer.assign_topic(topic, StartAt::Earliest).await.unwrap();
-    let (mut records, mut ends) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut ends = 0;
     while ends < partitions {
         match consumer.next_event().await.unwrap() {
             Event::Record(it) => {
@@ -380,7 +390,8 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, u32> {
 
 /// The data directory that `serve/released_data.rs` describes.
 fn released() -> tempfile::TempDir {
-    let (dir, archive) = (dir(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/serve/released/fcab3af.tar.gz"));
+    let dir = dir();
+    let archive = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/serve/released/fcab3af.tar.gz");
     assert!(Command::new("tar").args(["-xzf", archive, "-C"]).arg(dir.path()).status().unwrap().success());
     dir
 }

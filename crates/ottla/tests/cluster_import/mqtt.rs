@@ -45,7 +45,9 @@ fn interrupt(device: &mut Device, web: &Web) {
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn sessions_and_retained_messages_survive_an_import_and_kills() {
-    let (site, single, mut device) = (Site::new(), Web::start(&MQTT), Device::new(5, "n/#", 2));
+    let site = Site::new();
+    let single = Web::start(&MQTT);
+    let mut device = Device::new(5, "n/#", 2);
     let connect = |web: &Web, id| Client::connect(address(web), &Hello::persistent(id));
     let mut lamp = connect(&single, "lamp");
     lamp.subscribe("lamp", 1);
@@ -65,7 +67,8 @@ fn sessions_and_retained_messages_survive_an_import_and_kills() {
         client(&brokers[0], "mqtt sessions lamp");
         interrupt(&mut device, &active);
     }
-    let (last, total) = (remove_active(&mut brokers), device.published + TOPICS);
+    let last = remove_active(&mut brokers);
+    let total = device.published + TOPICS;
     assert_eq!(device.run(address(&last), total, |_| true), Ok(true));
     connect(&last, "lamp").expect(&["imported", "first", "second"]);
 }

@@ -29,7 +29,8 @@ fn brokers_take_free_ids_and_show_their_bucket_and_their_slow_producers() {
     assert!(metric(leader, r#"ottla_bucket_requests_total{operation="put"}"#) >= Some(1));
     assert_eq!(metric(leader, "ottla_bucket_failing"), Some(0));
 
-    let (mut client, request) = (leader.broker.client(), produce("a", &[&"x".repeat(16_000)]));
+    let mut client = leader.broker.client();
+    let request = produce("a", &[&"x".repeat(16_000)]);
     assert!(eventually(|| {
         let sent = [(); 5].map(|()| client.send(9, &request));
         sent.into_iter().for_each(|id| drop(client.receive(id)));

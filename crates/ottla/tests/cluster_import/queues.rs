@@ -14,7 +14,8 @@ use crate::http::{
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn an_import_carries_share_groups_schedules_and_waiting_records() {
-    let (site, web) = (Site::new(), Web::start(&[]));
+    let site = Site::new();
+    let web = Web::start(&[]);
     let _member = fill(&web, "errors.deadletterqueue.copy.record.enable=false");
     web.broker.stop(Signal::TERM);
     let output = site.run(&["cluster", "import", web.dir.path().join("ottla-data").to_str().unwrap()], 0);
@@ -50,7 +51,8 @@ fn an_import_carries_share_groups_schedules_and_waiting_records() {
         .map(|it| json!({"partition": leads(other, "dlq.wide"), "value": it, "headers": headers}));
     post(other, "/api/v1/topics/dlq.wide/records", json!({"records": letters}));
     for web in &brokers {
-        let (letters, group) = (web.get(LETTERS), web.get("/api/v1/groups/q"));
+        let letters = web.get(LETTERS);
+        let group = web.get("/api/v1/groups/q");
         assert_eq!([&letters["items"][1]["offset"], &letters["other_partitions"]], [1, 0], "{letters}");
         let rest = web.get(&format!("{LETTERS}?from={}:1", letters["items"][1]["partition"]));
         assert_eq!(rest["items"], json!([letters["items"][1]]));
@@ -69,7 +71,8 @@ fn an_import_carries_share_groups_schedules_and_waiting_records() {
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn an_import_carries_the_pages_of_jobs_in_back_off() {
-    let (site, web) = (Site::new(), Web::start(&[]));
+    let site = Site::new();
+    let web = Web::start(&[]);
     client(&web, "topic create t -p 1");
     client(&web, "config set --group q share.auto.offset.reset=earliest share.retry.backoff.ms=3600000");
     for _ in 0..8 {

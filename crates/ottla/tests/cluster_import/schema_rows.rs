@@ -13,7 +13,8 @@ use crate::serve::process::dir;
 #[test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn an_import_carries_all_rows_and_replaces_only_those_of_an_interrupted_one() {
-    let (site, data) = (Site::new(), dir());
+    let site = Site::new();
+    let data = dir();
     let db = StateDb::open(&data.path().join(STATE_FILE), Arc::new(|fault: &str| panic!("{fault}"))).unwrap();
     let changes = (1..=1500).chain([1]).map(schema).chain(SchemaChange::skipping_ids(1500, None));
     assert!(block_on(db.change_schemas(0, changes.collect())).unwrap());

@@ -43,7 +43,8 @@ impl Site {
 
     /// Runs a command to its end, checks its exit code, and returns all its output.
     pub fn run(&self, args: &[&str], code: i32) -> String {
-        let (mut command, dir) = (Command::new(env!("CARGO_BIN_EXE_ottla")), dir());
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ottla"));
+        let dir = dir();
         let Output { status, stdout, stderr } =
             self.aim(command.args(args).current_dir(&dir)).output().unwrap();
         let text = String::from_utf8([stdout, stderr].concat()).unwrap();
@@ -69,7 +70,8 @@ impl Site {
 
     /// Starts one more broker, with these arguments.
     pub fn start_one(&self, more: &[&str]) -> Web {
-        let (dir, args) = (dir(), ["--listen", "127.0.0.1:0", "--set", "http.listen=127.0.0.1:0"]);
+        let dir = dir();
+        let args = ["--listen", "127.0.0.1:0", "--set", "http.listen=127.0.0.1:0"];
         let broker = Ottla::spawn(
             dir.path(),
             self.aim(command(dir.path(), &args).args(more)).env("OTTLA_LOG", "info,ottla_audit=info"),

@@ -76,15 +76,16 @@ pub fn draw(history: &History, count: usize) -> Vec<Case> {
     let mut order = Vec::from_iter((0..strata.len()).map(|index| (same_before(index), index)));
     order.sort();
 
-    let (mut cases, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut cases = Vec::new();
+    let mut seen = BTreeSet::new();
     for (stratum, locations) in order.iter().map(|(_, index)| &strata[*index]).cycle() {
         if cases.len() == count {
             break;
         }
         let mut candidates = (0..8).map(|_| {
             let (pattern, range) = locations[below(locations.len())].clone();
-            let (at, snapshot) =
-                (range.start + below(range.len()), below(history.before(stratum.ending).len()));
+            let at = range.start + below(range.len());
+            let snapshot = below(history.before(stratum.ending).len());
             let len = [SECTOR, BLOCK][below(2)];
             let edit = match stratum.harm {
                 Harm::Flip => Edit::Flip { at, bit: below(8) },
@@ -108,7 +109,8 @@ pub fn draw(history: &History, count: usize) -> Vec<Case> {
 impl Case {
     /// The damaged directory.
     pub fn apply(&self, history: &History) -> Snapshot {
-        let (pattern, older) = (&self.pattern, history.before(self.stratum.ending));
+        let pattern = &self.pattern;
+        let older = history.before(self.stratum.ending);
         let mut files = history.last(self.stratum.ending).clone();
         let mut bytes = files.bytes(pattern).to_vec();
         let end = bytes.len();
@@ -118,7 +120,8 @@ impl Case {
             Edit::Cut { len } => bytes.truncate(len),
             Edit::OlderBlock { at, snapshot } => {
                 if let Some(old) = older[snapshot].bytes(pattern).get(at..).filter(|old| !old.is_empty()) {
-                    let (block, mut old) = (&mut bytes[at..end.min(at + BLOCK)], old.to_vec());
+                    let block = &mut bytes[at..end.min(at + BLOCK)];
+                    let mut old = old.to_vec();
                     old.resize(block.len(), 0);
                     block.copy_from_slice(&old);
                 }
@@ -161,7 +164,8 @@ fn strata(history: &History) -> BTreeMap<Stratum, Vec<Location>> {
                     .push(location.clone());
             }
         };
-        let (last, whole) = (history.last(ending), &[Harm::Remove, Harm::Older]);
+        let last = history.last(ending);
+        let whole = &[Harm::Remove, Harm::Older];
         add("database", "all files", whole, ("state.db*".into(), 0..1));
         for path in last.0.keys() {
             if path.ends_with('/') {

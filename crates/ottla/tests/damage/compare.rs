@@ -55,7 +55,8 @@ async fn seeks(log: &Arc<dyn Log>, expected: &ServedLog) -> Verdict<usize> {
 }
 
 async fn searches(log: &Arc<dyn Log>, expected: &ServedLog) -> Verdict<usize> {
-    let (mut records, mut failures) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut failures = 0;
     for Batch { header, bytes } in &expected.batches {
         let batch = RecordBatch::parse(bytes.clone()).unwrap();
         for it in

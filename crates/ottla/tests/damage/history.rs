@@ -88,10 +88,15 @@ pub struct History(Vec<Snapshot>);
 impl History {
     /// Also returns what the broker served at the moment of the kill. With `seals`, only the first run sorts all its records.
     pub fn build(seals: bool) -> (Self, Served) {
-        let (dir, mut snapshots, mut served) = (scratch_dir(), Vec::new(), None);
-        let (dir, began, mut counts) = (dir.path(), SystemClock::new().wall(), BTreeMap::new());
+        let dir = scratch_dir();
+        let mut snapshots = Vec::new();
+        let mut served = None;
+        let dir = dir.path();
+        let began = SystemClock::new().wall();
+        let mut counts = BTreeMap::new();
         for (number, script) in SCRIPTS.into_iter().enumerate() {
-            let (is_last, mut options) = (number == SCRIPTS.len() - 1, broker::options());
+            let is_last = number == SCRIPTS.len() - 1;
+            let mut options = broker::options();
             if !is_last {
                 options = Options {
                     checkpoint_interval: Duration::ZERO,
@@ -233,7 +238,8 @@ impl Run<'_> {
     }
 
     fn devices(&self) {
-        let (address, name) = (self.server.mqtt_address().unwrap(), format!("lamp-{}", self.number));
+        let address = self.server.mqtt_address().unwrap();
+        let name = format!("lamp-{}", self.number);
         let mut device = Client::connect(address, &Hello::persistent(&name));
         device.publish(&Message::retained(&name, "on", 1));
         device.subscribe("switch", 1);

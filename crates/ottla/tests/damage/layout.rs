@@ -69,7 +69,8 @@ pub struct Structures(pub Vec<(String, Range<usize>)>);
 
 impl Structures {
     pub fn of(snapshot: &Snapshot, path: &str) -> Self {
-        let (bytes, mut all) = (snapshot.bytes(path), Self::default());
+        let bytes = snapshot.bytes(path);
+        let mut all = Self::default();
         let every = |len, from| {
             Vec::from_iter((from..bytes.len()).step_by(len).map(|at| at..bytes.len().min(at + len)))
         };

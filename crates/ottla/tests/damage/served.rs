@@ -51,7 +51,8 @@ impl Served {
         storage: &dyn Storage,
         open: &dyn Fn(LogId) -> Arc<dyn Log>,
     ) -> Result<Self, StateStoreError> {
-        let (mut topics, mut logs) = (storage.topics().load().await?, BTreeMap::new());
+        let mut topics = storage.topics().load().await?;
+        let mut logs = BTreeMap::new();
         topics.retain(|topic| topic.state == TopicState::Live);
         for topic in &topics {
             for (index, id) in topic.logs.iter().enumerate() {
@@ -70,7 +71,9 @@ impl ServedLog {
             "log {} has the bounds {bounds:?}",
             log.id()
         );
-        let (mut batches, mut unreadable, mut offset) = (Vec::new(), Vec::new(), bounds.log_start);
+        let mut batches = Vec::new();
+        let mut unreadable = Vec::new();
+        let mut offset = bounds.log_start;
         while offset < bounds.high_watermark {
             if let Ok(read) = read_batches(&log, offset, ALL).await {
                 let next = read.last().map(|last| last.header.next_offset()).filter(|next| *next > offset);
@@ -111,7 +114,8 @@ impl ServedLog {
 
     /// How a consumer of committed records treats a transactional batch. `None` while the transaction is open.
     pub fn outcome(&self, batch: &BatchHeader) -> Option<Outcome> {
-        let (producer, offset) = (batch.producer_id, batch.base_offset);
+        let producer = batch.producer_id;
+        let offset = batch.base_offset;
         if self.open.iter().any(|open| open.producer.id == producer && open.first <= offset) {
             return None;
         }

@@ -13,7 +13,8 @@ pub struct Snapshot(pub BTreeMap<String, Bytes>);
 impl Snapshot {
     /// Fails if a broker removes a file meanwhile.
     pub fn read(root: &Path) -> io::Result<Self> {
-        let (mut files, mut dirs) = (BTreeMap::new(), vec![String::new()]);
+        let mut files = BTreeMap::new();
+        let mut dirs = vec![String::new()];
         while let Some(dir) = dirs.pop() {
             for entry in fs::read_dir(root.join(&dir))? {
                 let entry = entry?;

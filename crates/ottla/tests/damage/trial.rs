@@ -93,7 +93,8 @@ impl Trial<'_> {
             Ok(storage) => storage,
             Err(refusal) => return Ok(Some(refusal.to_string())),
         };
-        let (complaint, closed) = (self.read_damaged(&storage), block_thread_on(storage.close()));
+        let complaint = self.read_damaged(&storage);
+        let closed = block_thread_on(storage.close());
         Ok(complaint?.or(closed.err().map(|fault| fault.to_string())))
     }
 
@@ -143,13 +144,15 @@ impl Trial<'_> {
         require!(problems.is_empty(), "the check finds {}", problems[0]);
         let storage =
             broker::open(dir, &broker::options()).map_err(|error| format!("the start refuses: {error}"))?;
-        let (compared, rules) = (self.read_repaired(&storage, report), Rules::of_broker(storage));
+        let compared = self.read_repaired(&storage, report);
+        let rules = Rules::of_broker(storage);
         compared?;
         rules?.are_as_safe_as(&self.intact.rules)
     }
 
     fn read_repaired(&self, storage: &LocalStorage, report: &Report) -> Verdict {
-        let (intact, served) = (&self.intact.served, read(storage)?);
+        let intact = &self.intact.served;
+        let served = read(storage)?;
         require!(failed_reads(&served).is_empty(), "reads fail: {:?}", failed_reads(&served));
         compare::all(
             intact,
@@ -184,7 +187,8 @@ impl Trial<'_> {
 
     /// Repeats the compaction of these batches. They are as they were acknowledged, and nobody may rely on the time of a compaction.
     fn cleaned(&self, served: &Served) -> Served {
-        let (mut served, uncleaned) = (served.clone(), self.uncleaned());
+        let mut served = served.clone();
+        let uncleaned = self.uncleaned();
         let intact = &self.intact.served.logs.get(COMPACTED).unwrap().batches;
         if let Some(log) = served.logs.get_mut(COMPACTED) {
             let clean = |batch: Batch| match uncleaned.contains(&&batch.bytes[..]) {

@@ -58,7 +58,8 @@ impl Site<'_> {
         if cut.number % 2 == 1 {
             return self.take_over(store, cut);
         }
-        let (data, store) = (TempDir::new().unwrap(), store.snapshot());
+        let data = TempDir::new().unwrap();
+        let store = store.snapshot();
         let restored =
             copy_to(&self.environment(), data.path(), &bucket(&store), &restore_options(cut)).unwrap();
         assert_eq!((restored.cut, restored.lost), (cut, Vec::new()));
@@ -93,7 +94,8 @@ impl Site<'_> {
 impl Host {
     /// Waits for a cut that has all earlier changes.
     pub fn cut(&self, is_base: bool) -> CutId {
-        let (copier, mut cut) = (self.copier.as_ref().unwrap(), Err(String::new()));
+        let copier = self.copier.as_ref().unwrap();
+        let mut cut = Err(String::new());
         let _ = eventually(|| {
             cut = if is_base { copier.base_now() } else { copier.cut_now() };
             cut.is_ok()
@@ -103,11 +105,13 @@ impl Host {
 
     /// Returns the cuts that have earlier moments of an outage. `mark` returns the length of the history.
     pub fn cut_after_outage(&self, mark: &dyn Fn() -> usize) -> Vec<Moment> {
-        let (certain, first) = (mark(), self.cut(false));
+        let certain = mark();
+        let first = self.cut(false);
         self.store.set_down(true);
         (0..30).for_each(|_| thread::park_timeout(Duration::from_millis(100)));
         self.store.set_down(false);
-        let (last, possible) = (self.cut(false), mark());
+        let last = self.cut(false);
+        let possible = mark();
         let cuts = all_cuts(&bucket(&self.store)).unwrap().into_iter().map(|it| it.id);
         cuts.filter(|cut| first < *cut && *cut < last).map(|cut| Moment { cut, certain, possible }).collect()
     }

@@ -146,7 +146,8 @@ impl<'a> Checker<'a> {
         self.after_backup.extend(self.logs.locations.extract_if(.., |record, _| !kept.contains(record)));
         self.logs.records.retain(|_, record| kept.contains(record));
         for txn in self.txns.values_mut().filter(|txn| txn.committed_at > Some(*begun_at)) {
-            (txn.committed_at, txn.is_visible) = (None, false);
+            txn.committed_at = None;
+            txn.is_visible = false;
         }
         self.expired.clear();
     }

@@ -17,7 +17,8 @@ const FAULTS: usize = 4;
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 fn brokers_fail() {
     Run::each_seed(|run, dice| {
-        let (mut world, history) = (Deployment::start(3), History::default());
+        let mut world = Deployment::start(3);
+        let history = History::default();
         let addresses = world.addresses();
         let target = Target { cluster: &addresses, ..Target::new(addresses[0]) };
         prepare(target, &history);

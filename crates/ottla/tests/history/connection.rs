@@ -40,7 +40,8 @@ impl<'a> Target<'a> {
     }
 
     pub fn try_connect(self) -> Outcome<Connection<'a>> {
-        let (stream, side) = (open(self.address)?, open(self.address)?);
+        let stream = open(self.address)?;
+        let side = open(self.address)?;
         Ok(Connection { target: self, stream, side, side_is_pending: false, delivery: Delivery::Once })
     }
 }
@@ -106,7 +107,8 @@ impl Connection<'_> {
             ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         ];
         (self.target.layer)(&mut request);
-        let (frame, clock) = (request_frame(0, version, &request), SystemClock::new());
+        let frame = request_frame(0, version, &request);
+        let clock = SystemClock::new();
         loop {
             match self.exchange::<R, T>(version, &frame, &read) {
                 outcome if self.target.cluster.is_empty() => return outcome,
@@ -124,7 +126,9 @@ impl Connection<'_> {
         let Target { address, cluster, .. } = &mut self.target;
         *address = cluster[(cluster.iter().position(|it| it == address).unwrap() + 1) % cluster.len()];
         if let (Ok(stream), Ok(side)) = (open(*address), open(*address)) {
-            (self.stream, self.side, self.side_is_pending) = (stream, side, false);
+            self.stream = stream;
+            self.side = side;
+            self.side_is_pending = false;
         }
     }
 

@@ -67,7 +67,8 @@ impl Consumer {
         for batch in batches(&data.records) {
             batch.check_crc().unwrap();
             let header = batch.header();
-            let (producer, last) = (header.producer_id.0, header.last_offset().0);
+            let producer = header.producer_id.0;
+            let last = header.last_offset().0;
             self.position = self.position.max(last + 1);
             aborting.extend(ahead.extract_if(.., |txn| txn.first_offset <= last).map(|txn| txn.producer_id));
             let is_dropped = self.isolation == Isolation::Committed

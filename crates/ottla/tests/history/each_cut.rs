@@ -42,14 +42,16 @@ fn mqtt_sessions() {
         let mqtt = MqttConfig::new(Routes::new(Vec::new(), "mqtt").unwrap());
         let setup = Setup { mqtt: Some(mqtt), ..Setup::default() };
         let site = Site { options: Machine::new(Durability::Fsync).options, setup, dice: &Dice::new(seed) };
-        let (host, mut states) = (site.start(), Vec::new());
+        let host = site.start();
+        let mut states = Vec::new();
         let persist = |device: &Device| {
             states.push((host.cut(site.dice.one_in(4)), device.clone()));
             true
         };
         assert_eq!(Device::new(5, "n/#", 2).run(host.broker.mqtt_address(), 4, persist), Ok(true));
         for (cut, mut device) in states.into_iter().step_by(Run::sample_or_full(5, 1)) {
-            let (restored, total) = (site.restore(&host.store, cut), device.published + TOPICS);
+            let restored = site.restore(&host.store, cut);
+            let total = device.published + TOPICS;
             assert_eq!(device.run(restored.broker.mqtt_address(), total, |_| true), Ok(true), "cut {cut}");
         }
     });
@@ -58,7 +60,8 @@ fn mqtt_sessions() {
 /// The second broker takes over at a random cut of the first, so its own cuts refer to the objects of both.
 fn restore_each_cut(run: &mut Run, dice: &Dice, options: Options) {
     let site = Site { options, setup: Setup::default(), dice };
-    let (mut host, mut history) = (site.start(), History::default());
+    let mut host = site.start();
+    let mut history = History::default();
     prepare(Target::new(host.broker.address()), &history);
     for _ in 0..2 {
         let mut moments = Vec::new();
@@ -70,16 +73,19 @@ fn restore_each_cut(run: &mut Run, dice: &Dice, options: Options) {
                 history.len()
             });
         });
-        let (store, events) = (host.store.clone(), history.into_events());
+        let store = host.store.clone();
+        let events = history.into_events();
         drop(host);
         for moment in moments.iter().step_by(Run::sample_or_full(5, 1)) {
             println!("{moment:?}");
-            let (restored, history) = (site.restore(&store, moment.cut), restored_history(&events, *moment));
+            let restored = site.restore(&store, moment.cut);
+            let history = restored_history(&events, *moment);
             conclude(&mut Target::new(restored.broker.address()).connect(), &history);
             run.check(&format!("{moment:?}"), &history.into_events());
         }
         let moment = dice.pick(&moments);
-        (host, history) = (site.take_over(&store, moment.cut), restored_history(&events, moment));
+        host = site.take_over(&store, moment.cut);
+        history = restored_history(&events, moment);
     }
 }
 

@@ -91,9 +91,11 @@ fn check_cut(run: &mut Run, dice: &Dice, case: &str, machine: Machine) {
 fn record(protocol: Protocol, durability: Durability, ending: Ending) -> (Uptime, Vec<usize>) {
     // On a busy machine, a short time-out can strike before the transaction has written everything.
     for timeout_ms in [100, 500, 2500, 12_500] {
-        let (mut from, mut txn) = (0, None);
+        let mut from = 0;
+        let mut txn = None;
         let uptime = Machine::new(durability).run(|target, history| {
-            let (connection, mut producer) = (&mut target.connect(), Producer::new(0, protocol));
+            let connection = &mut target.connect();
+            let mut producer = Producer::new(0, protocol);
             create_topics(connection);
             let earlier = producer.planner.begin(&SMALL_WRITES, true);
             let opposite = if ending == Ending::Commit { Ending::Abort } else { Ending::Commit };
@@ -132,7 +134,8 @@ fn recover(mut machine: Machine, reaction: Reaction) -> (Uptime, Vec<usize>) {
     }
     let mut ended_at = 0;
     let uptime = machine.run(|target, history| {
-        let (connection, mut producer) = (&mut target.connect(), history.producers().remove(0));
+        let connection = &mut target.connect();
+        let mut producer = history.producers().remove(0);
         read_everything(connection, history);
         if reaction != Reaction::Retry {
             producer.planner.start_over();

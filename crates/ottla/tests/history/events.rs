@@ -169,7 +169,8 @@ impl History {
     pub fn producers(&self) -> Vec<Producer> {
         let events = self.events.lock();
         let mut last = BTreeMap::new();
-        let (mut lossy_crash, mut restore) = (0, 0);
+        let mut lossy_crash = 0;
+        let mut restore = 0;
         for (at, event) in events.iter().enumerate() {
             match event {
                 Event::Saved(producer) => drop(last.insert(producer.planner.producer, (at, &**producer))),

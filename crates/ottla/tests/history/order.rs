@@ -45,7 +45,8 @@ struct Facts {
 
 /// Compares the final read of the view with that of the partitions, and with the moments of requests and answers.
 pub fn check(events: &[Event]) -> Anomalies {
-    let (facts, mut anomalies) = (Facts::of(events), Anomalies::new());
+    let facts = Facts::of(events);
+    let mut anomalies = Anomalies::new();
     let mut report = |rule, what| anomalies.entry(rule).or_default().push(what);
     facts.check_view_batches(&mut report);
     let all = facts.in_view.iter().filter(|((isolation, record), _)| {
@@ -62,7 +63,8 @@ impl Facts {
         let mut facts = Self::default();
         let final_read = events.iter().rposition(|event| matches!(event, Event::FinalRead)).unwrap();
         // A restore or a crash may have undone the writes that the events in `undone` acknowledge.
-        let (mut backup_at, mut undone) = (0, Vec::<Range<usize>>::new());
+        let mut backup_at = 0;
+        let mut undone = Vec::<Range<usize>>::new();
         for (at, event) in events.iter().enumerate() {
             match event {
                 Event::Sending(batch) if batch.partition.0 == ORDERED => {
@@ -123,7 +125,8 @@ impl Facts {
 
     /// The view keeps the order of each partition, and a record follows all that were acknowledged before it was sent.
     fn check_order(&self, view: &BTreeMap<i64, RecordId>, report: &mut impl FnMut(Rule, String)) {
-        let (mut last_offsets, mut last_sent) = (BTreeMap::new(), None);
+        let mut last_offsets = BTreeMap::new();
+        let mut last_sent = None;
         for (location, record) in view {
             let (partition, sent_at) = self.sent[record];
             if let Some(offset) = self.in_partitions.get(&(Isolation::Uncommitted, *record))

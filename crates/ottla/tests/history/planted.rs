@@ -213,7 +213,8 @@ fn never_syncs_its_batches() {
     machine.options.wal_file_bytes = 512 << 10;
     machine.options.checkpoint_interval = Duration::from_secs(3600);
     let uptime = machine.run(|target, history| {
-        let (connection, mut producer) = (&mut target.connect(), Producer::new(0, Protocol::Idempotent));
+        let connection = &mut target.connect();
+        let mut producer = Producer::new(0, Protocol::Idempotent);
         create_topics(connection);
         producer.planner.send(None, (PARTITIONS[0], 0));
         producer.finish(connection, history);
@@ -291,7 +292,8 @@ fn expect_in_view(rules: &[Rule], layer: impl Fn(&mut dyn Any) + Sync) {
         create_topics(connection);
         let mut producer = Producer::new(0, Protocol::Idempotent);
         for (number, index) in [(0, 0), (1, 1), (2, 1)] {
-            let (partition, records) = ((ORDERED, index), vec![RecordId { producer: 0, number }]);
+            let partition = (ORDERED, index);
+            let records = vec![RecordId { producer: 0, number }];
             producer.planner.steps.push_back(Step::Send(Batch { partition, txn: None, records, padding: 1 }));
         }
         producer.finish(connection, history);

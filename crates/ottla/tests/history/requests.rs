@@ -151,12 +151,15 @@ impl Connection<'_> {
         }
         let timestamp = SystemClock::new().wall();
         for record in &batch.records {
-            let (key, id, value) = (record.key(), record.to_header(), vec![b'.'; batch.padding]);
+            let key = record.key();
+            let id = record.to_header();
+            let value = vec![b'.'; batch.padding];
             let value = (!batch.is_tombstone(*record)).then_some(&value[..]);
             let headers = &[NewHeader { key: "id", value: Some(&id) }];
             builder.push(&NewRecord { timestamp, key: Some(&key), value, headers }).unwrap();
         }
-        let ((topic, index), records) = (batch.partition, builder.build().unwrap().into());
+        let (topic, index) = batch.partition;
+        let records = builder.build().unwrap().into();
         let partition_data = vec![PartitionProduceData { index, records, ..Default::default() }];
         let request = ProduceRequest {
             transactional_id: who.transactional_id(),

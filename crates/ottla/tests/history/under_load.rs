@@ -40,7 +40,8 @@ fn power_cuts_with_unsorted_records() {
 #[test]
 fn kills() {
     Run::each_seed(|run, dice| {
-        let (data, history) = (tempfile::tempdir().unwrap(), History::default());
+        let data = tempfile::tempdir().unwrap();
+        let history = History::default();
         let mut broker = Broker::start(data.path());
         prepare(Target::new(broker.address), &history);
         for _ in 0..CRASHES {
@@ -66,12 +67,13 @@ fn restores() {
         assert!(output.status.success(), "{output:?}");
     };
     Run::each_seed(|run, dice| {
-        let (mut data, history) = (tempfile::tempdir().unwrap(), History::default());
+        let mut data = tempfile::tempdir().unwrap();
+        let history = History::default();
         let mut broker = Broker::start(data.path());
         prepare(Target::new(broker.address), &history);
         for _ in 0..RESTORES {
-            let (backup, more) =
-                (tempfile::tempdir().unwrap(), Duration::from_millis(dice.pick(&[0, 20, 200])));
+            let backup = tempfile::tempdir().unwrap();
+            let more = Duration::from_millis(dice.pick(&[0, 20, 200]));
             load(Target::new(broker.address), &history, dice, 50 + dice.below(700), || {
                 history.record(Event::BackingUp);
                 storage("backup", backup.path(), data.path());
@@ -89,7 +91,8 @@ fn restores() {
 }
 
 fn cut_at_random(machine: Machine, dice: &Dice) -> Vec<Event> {
-    let (prepared, mut has_sealed) = (machine.run(prepare), false);
+    let prepared = machine.run(prepare);
+    let mut has_sealed = false;
     let mut machine = prepared.cut(prepared.steps_from(prepared.events.len())[0], dice.seed(), NOTHING);
     for _ in 0..CRASHES {
         // Recovery finds transactions in segments, in checkpoints or only in the write-ahead log.

@@ -63,11 +63,13 @@ pub fn load(target: Target<'_>, history: &History, dice: &Dice, events: usize, c
     for mut producer in history.producers() {
         clients.push(Box::new(move |connection, dice| producer.random_step(connection, history, dice)));
     }
-    let (goal, is_over) = (history.len() + events, &AtomicBool::new(false));
+    let goal = history.len() + events;
+    let is_over = &AtomicBool::new(false);
     thread::scope(|scope| {
         let mut threads = Vec::new();
         for mut client in clients {
-            let (mut connection, dice) = (target.connect(), Dice::new(dice.seed()));
+            let mut connection = target.connect();
+            let dice = Dice::new(dice.seed());
             threads.push(scope.spawn(move || {
                 while !is_over.load(Ordering::Relaxed) {
                     match client(&mut connection, &dice) {

@@ -36,7 +36,8 @@ fn it_serves_health_and_the_console_and_stops_with_open_connections() {
     let connect = || TcpStream::connect(&web.url["http://".len()..]).unwrap();
     let mut idle = Vec::from_iter((0..140).map(|_| connect()));
     assert_eq!((idle[0].read(&mut [0]).unwrap(), web.status("/healthz")), (0, 200));
-    let (mut large, mut status) = (connect(), [0; 12]);
+    let mut large = connect();
+    let mut status = [0; 12];
     write!(large, "GET {BROKER} HTTP/1.1\r\nhost: localhost\r\ncontent-length: 99999999999\r\n\r\n").unwrap();
     large.read_exact(&mut status).unwrap();
     assert_eq!(&status, b"HTTP/1.1 413");
@@ -45,7 +46,8 @@ fn it_serves_health_and_the_console_and_stops_with_open_connections() {
 
 #[test]
 fn a_taken_port_does_not_stop_the_broker_but_a_wrong_address_does() {
-    let (dir, taken) = (dir(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let dir = dir();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let start = |address: &str| Ottla::start(dir.path(), &["--set", &format!("http.listen={address}")]);
     assert!(
         start(&taken.local_addr().unwrap().to_string())
@@ -122,7 +124,8 @@ fn each_port_of_an_open_registry_answers_to_service_names_and_serves_nothing_els
 
 #[test]
 fn with_authentication_everything_but_health_and_files_needs_a_user() {
-    let (dir, signed) = (dir(), rcgen::generate_simple_self_signed(["127.0.0.1".into()]).unwrap());
+    let dir = dir();
+    let signed = rcgen::generate_simple_self_signed(["127.0.0.1".into()]).unwrap();
     fs::write(dir.path().join("broker.pem"), signed.cert.pem() + &signed.signing_key.serialize_pem())
         .unwrap();
     let args = "--listen PLAINTEXT://127.0.0.1:0 --listen SASL_SSL://127.0.0.1:0 --set ssl.keystore.location=broker.pem \
@@ -185,7 +188,8 @@ fn a_failed_login_delays_only_its_own_address() {
         let socket = socket(AddressFamily::INET, SocketType::STREAM, None).unwrap();
         bind(&socket, &SocketAddr::from(([127, 0, 0, 2], 0))).unwrap();
         connect(&socket, &server).unwrap();
-        let (mut stream, login) = (TcpStream::from(socket), STANDARD.encode(format!("admin:{password}")));
+        let mut stream = TcpStream::from(socket);
+        let login = STANDARD.encode(format!("admin:{password}"));
         write!(stream, "GET {BROKER} HTTP/1.1\r\nhost: localhost\r\nauthorization: Basic {login}\r\n\r\n")
             .unwrap();
         stream.set_read_timeout(Some(Duration::from_millis(200))).unwrap();

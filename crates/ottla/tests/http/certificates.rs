@@ -64,8 +64,8 @@ fn the_stores_of_kafka_work_on_both_sides() {
 
 /// A certificate with its key, which expires at this time.
 fn until(seconds: u64) -> String {
-    let (key, mut params) =
-        (KeyPair::generate().unwrap(), CertificateParams::new(["127.0.0.1".into()]).unwrap());
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::new(["127.0.0.1".into()]).unwrap();
     params.not_after = date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds);
     params.self_signed(&key).unwrap().pem() + &key.serialize_pem()
 }
@@ -85,8 +85,11 @@ fn doctor(flags: &str) -> (String, bool) {
 
 #[test]
 fn the_expiry_shows_in_log_metrics_findings_and_doctor() {
-    let (dir, now) = (dir(), UnixTime::now().as_secs());
-    let (file, soon, past) = (dir.path().join("broker.pem"), now + 10 * DAY_SECONDS, now - DAY_SECONDS);
+    let dir = dir();
+    let now = UnixTime::now().as_secs();
+    let file = dir.path().join("broker.pem");
+    let soon = now + 10 * DAY_SECONDS;
+    let past = now - DAY_SECONDS;
     fs::write(&file, until(soon)).unwrap();
     let args = "--listen 127.0.0.1:0 --listen SSL://127.0.0.1:0 --set ssl.keystore.location=broker.pem";
     let web = Web::start_in(dir, &Vec::from_iter(args.split(' ')));
@@ -149,7 +152,8 @@ fn an_expired_authority_of_clients_raises_a_condition_until_it_is_replaced() {
 
 #[test]
 fn a_refused_certificate_is_blamed_on_its_owner() {
-    let (dir, now) = (dir(), UnixTime::now().as_secs());
+    let dir = dir();
+    let now = UnixTime::now().as_secs();
     let save = |name: &str, text: String| {
         fs::write(dir.path().join(name), text).unwrap();
         dir.path().join(name).display().to_string()
@@ -158,8 +162,8 @@ fn a_refused_certificate_is_blamed_on_its_owner() {
     params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ClientAuth];
     let key = KeyPair::generate().unwrap();
     let unfit = save("unfit.pem", params.self_signed(&key).unwrap().pem() + &key.serialize_pem());
-    let (good, old) =
-        (save("good.pem", until(now + 99 * DAY_SECONDS)), save("old.pem", until(DAY_SECONDS * 9999)));
+    let good = save("good.pem", until(now + 99 * DAY_SECONDS));
+    let old = save("old.pem", until(DAY_SECONDS * 9999));
     let args = "--data data --listen A://127.0.0.1:0 --listen B://127.0.0.1:0 \
         --set listener.security.protocol.map=A:SSL,B:SSL --set ssl.keystore.location=good.pem \
         --set listener.name.b.ssl.keystore.location=unfit.pem \

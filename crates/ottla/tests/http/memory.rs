@@ -34,7 +34,8 @@ fn an_idle_connection_takes_at_most_8_kib() {
         let more = [(); 5].map(|()| client.send(0, &HeartbeatRequest::default()));
         (client, versions, more)
     };
-    let (before, mut clients) = (web.broker.anonymous_bytes(), Vec::new());
+    let before = web.broker.anonymous_bytes();
+    let mut clients = Vec::new();
     while clients.len() < count {
         for (mut client, versions, more) in [(); 50].map(|()| connect()) {
             client.receive(versions);
@@ -54,7 +55,8 @@ fn an_idle_connection_takes_at_most_8_kib() {
 #[test]
 fn the_report_accounts_for_partitions_records_and_requests() {
     let web = Web::start(&[]);
-    let (mut client, mut slow) = (web.broker.client(), web.broker.client());
+    let mut client = web.broker.client();
+    let mut slow = web.broker.client();
     for name in ["wide", "b", "c"] {
         create(&mut client, name, 10_000);
     }

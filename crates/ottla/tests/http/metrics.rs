@@ -185,7 +185,8 @@ fn an_open_transaction_shows_but_duplicates_and_markers_do_not() {
         ..Default::default()
     };
     let answer = client.call(4, &init);
-    let (producer_id, producer_epoch) = (answer.producer_id, answer.producer_epoch);
+    let producer_id = answer.producer_id;
+    let producer_epoch = answer.producer_epoch;
     let batch = BatchBuilder::new()
         .producer(ProducerId(producer_id), ProducerEpoch(producer_epoch), Sequence(0))
         .transactional();

@@ -53,7 +53,8 @@ fn kills_during_a_retry_neither_repeat_nor_lose_a_job() {
     let mut web = start(true);
     fill(&web, JOBS as usize);
     for _ in 0..6 {
-        let (before, address) = (end(&web), web.url.strip_prefix("http://").unwrap());
+        let before = end(&web);
+        let address = web.url.strip_prefix("http://").unwrap();
         let mut connection = TcpStream::connect(address).unwrap();
         write!(connection, "POST {RESEND} HTTP/1.1\r\nhost: {address}\r\ncontent-type: application/json\r\ncontent-length: 2\r\n\r\n{{}}")
             .unwrap();

@@ -106,7 +106,9 @@ pub fn work(web: &Web, count: usize, outcome: fn(i64) -> i8) -> Vec<i64> {
 }
 
 fn heartbeat(member_epoch: i32) -> ShareGroupHeartbeatRequest {
-    let (group_id, member_id, subscribed_topic_names) = ("q".into(), "m".into(), Some(vec!["t".into()]));
+    let group_id = "q".into();
+    let member_id = "m".into();
+    let subscribed_topic_names = Some(vec!["t".into()]);
     ShareGroupHeartbeatRequest {
         group_id,
         member_id,
@@ -193,7 +195,8 @@ pub fn check_continues(web: &Web) {
 fn the_backlog_is_the_lag_and_can_be_reset() {
     let web = Web::start(&[]);
     let member = fill(&web, "share.retry.backoff.ms=0");
-    let (group, offset) = (web.get(GROUP), web.get(&format!("{GROUP}/offsets"))["items"][0].take());
+    let group = web.get(GROUP);
+    let offset = web.get(&format!("{GROUP}/offsets"))["items"][0].take();
     assert_eq!(json!([group["type"], group["lag"], group["in_flight"]]), json!(["share", 2, 2]));
     assert!((1..600_000).contains(&group["oldest_ms"].as_i64().unwrap()));
     assert_eq!(
@@ -213,7 +216,8 @@ fn the_backlog_is_the_lag_and_can_be_reset() {
     assert!(samples[r#"ottla_queue_oldest_seconds{group="q",topic="t"}"#] > 0.0);
     assert!(samples[r#"ottla_memory_bytes{use="queues"}"#] > 0.0);
 
-    let (path, reset) = (format!("{GROUP}/offsets"), json!({"to": {"shift": -1}}));
+    let path = format!("{GROUP}/offsets");
+    let reset = json!({"to": {"shift": -1}});
     assert_eq!(web.call("POST", &path, &reset).0, 409);
     member.leave();
     assert_eq!(
@@ -359,7 +363,8 @@ fn sending_again_needs_read_on_the_letters_and_write_on_the_source() {
 
 #[test]
 fn a_backup_keeps_queues_and_an_export_names_what_stays_behind() {
-    let (web, copy) = (Web::start(&[]), dir());
+    let web = Web::start(&[]);
+    let copy = dir();
     let _member = fill(&web, "share.retry.backoff.ms=7");
     let Web { broker, dir: home, .. } = web;
     run(home.path(), "storage backup backup");
@@ -408,7 +413,8 @@ fn a_backup_keeps_queues_and_an_export_names_what_stays_behind() {
 
 #[test]
 fn schema_validation_stops_no_letter_but_keeps_it_open_on_the_way_back_and_is_not_exported() {
-    let (web, validation) = (Web::start(&[]), "confluent.value.schema.validation=true");
+    let web = Web::start(&[]);
+    let validation = "confluent.value.schema.validation=true";
     let _member = fill(&web, "errors.deadletterqueue.copy.record.enable=true");
     client(
         &web,
@@ -452,7 +458,8 @@ fn the_doctor_and_the_findings_name_a_stalled_group_and_the_limit_of_waiting_rec
 
 #[test]
 fn a_first_record_from_the_future_that_fits_only_compressed_is_sent_again() {
-    let (web, value) = (Web::start(&[]), "x".repeat(3000));
+    let web = Web::start(&[]);
+    let value = "x".repeat(3000);
     client(
         &web,
         &format!(
@@ -494,7 +501,8 @@ fn reject_large(web: &Web, has_copy: bool, (compression, codec): (Compression, &
 
 #[test]
 fn the_smallest_budget_lists_a_large_letter_and_sends_it_again_with_the_codec_of_its_topic() {
-    let (plain, lz4) = ((Compression::None, "producer"), (Compression::Lz4, "lz4"));
+    let plain = (Compression::None, "producer");
+    let lz4 = (Compression::Lz4, "lz4");
     for (has_copy, codec) in [(true, plain), (true, lz4), (false, lz4)] {
         let web = Web::start(&["--memory", "32MiB"]);
         reject_large(&web, has_copy, codec, 8_000_000);

@@ -30,8 +30,8 @@ pub fn schema_named(name: &str) -> Value {
 /// Registers schemas through all URLs at once, with a kill in between. Returns the name of each confirmed id.
 pub fn register_across_kill(urls: &[String], kill: impl FnOnce()) -> HashMap<u64, String> {
     const EACH: usize = 60;
-    let (agent, count): (Agent, _) =
-        (Agent::config_builder().proxy(None).build().into(), AtomicUsize::new(0));
+    let agent: Agent = Agent::config_builder().proxy(None).build().into();
+    let count = AtomicUsize::new(0);
     let register = |client: usize, number: usize| {
         // All clients register every other schema.
         let name = format!("s{}_{number}", number % 2 * client);
@@ -52,7 +52,8 @@ pub fn register_across_kill(urls: &[String], kill: impl FnOnce()) -> HashMap<u64
         kill();
         Vec::from_iter(clients.into_iter().flat_map(|it| it.join().unwrap()))
     });
-    let (mut names, mut ids) = (HashMap::new(), HashMap::new());
+    let mut names = HashMap::new();
+    let mut ids = HashMap::new();
     for (id, name) in confirmed {
         assert_eq!(*ids.entry(name.clone()).or_insert(id), id, "{name} has two ids");
         assert_eq!(*names.entry(id).or_insert(name.clone()), name, "two schemas have the id {id}");
@@ -102,7 +103,8 @@ fn its_own_port_serves_only_the_registry_and_must_be_free() {
     );
     assert_eq!(web.request("GET", "/subjects", &[("host", "other.test")], &[]).status(), 421);
 
-    let (dir, taken) = (dir(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let dir = dir();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let args = ["--listen", "127.0.0.1:0", "--registry", &taken.local_addr().unwrap().to_string()];
     let refused = command(dir.path(), &args).stderr(Stdio::piped()).output().unwrap();
     let why = String::from_utf8_lossy(&refused.stderr);
@@ -121,7 +123,8 @@ fn a_subject_has_the_permissions_of_its_topic() {
             200
         );
     }
-    let (none, level) = (Value::Null, json!({"compatibility": "NONE"}));
+    let none = Value::Null;
+    let level = json!({"compatibility": "NONE"});
     for (method, path, body, (operation, kind, name)) in [
         ("GET", "schemas/ids/1", &none, ("DESCRIBE", "TOPIC", "a")),
         ("POST", "subjects/a-key/versions", &schema_named("key"), ("WRITE", "TOPIC", "a")),

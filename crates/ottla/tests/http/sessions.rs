@@ -57,7 +57,8 @@ fn only_programs_get_the_challenge() {
 fn the_cookie_is_for_one_port_and_one_origin() {
     let mut web = secured();
     web.headers.clear();
-    let (header, port) = (sign_in_with(&web, "admin", &[]), web.url.rsplit(':').next().unwrap());
+    let header = sign_in_with(&web, "admin", &[]);
+    let port = web.url.rsplit(':').next().unwrap();
     let (cookie, attributes) = header.split_once("; ").unwrap();
     let (name, token) = cookie.split_once('=').unwrap();
     assert_eq!((name, token.len(), attributes), (&*format!("ottla-{port}"), 43, "HttpOnly; SameSite=Strict"));
@@ -90,7 +91,8 @@ fn a_session_and_its_streams_end_with_the_users_access() {
         ("DELETE", "/api/v1/users/ann", Value::Null),
     ] {
         web.headers.clear();
-        let (ann, other) = (sign_in(&web, "ann"), sign_in(&web, "admin"));
+        let ann = sign_in(&web, "ann");
+        let other = sign_in(&web, "admin");
         let stream = web.request("GET", "/api/v1/topics/t/records?follow=true", &[("cookie", &ann)], &[]);
         assert_eq!((stream.status().as_u16(), status(&web, &ann)), (200, 200));
         web.headers = if path == SESSION { vec![("cookie", ann.clone())] } else { admin.clone() };

@@ -79,7 +79,8 @@ impl Web {
 
 /// A broker on a file system of 256 MiB and 1,000 inodes that ends with it, and the path of that file system.
 pub fn on_small_disk(args: &[&str]) -> (Web, PathBuf) {
-    let (dir, mut command) = (dir(), Command::new("unshare"));
+    let dir = dir();
+    let mut command = Command::new("unshare");
     let mount = r#"mkdir disk && mount -t tmpfs -o size=256m,nr_inodes=1000 tmpfs disk && exec "$@" 2>log"#;
     command.current_dir(&dir).args([
         "--mount",

@@ -89,7 +89,8 @@ fn each_action_has_its_effect_once() {
     let web = &with_queue(Web::start(&[]));
     add(web, "q", &["a", "b", "c"]);
     let jobs = call(web, "receive", json!({"max_jobs": 2})).1["jobs"].take();
-    let ([a, b], c) = ([&jobs[0], &jobs[1]], &receive(web));
+    let [a, b] = [&jobs[0], &jobs[1]];
+    let c = &receive(web);
     assert_eq!([a, b, c].map(brief), [("a", 1), ("b", 1), ("c", 1)]);
     assert_eq!(a["lock_ms"], 30_000);
     assert_eq!(
@@ -137,7 +138,8 @@ fn a_late_accept_counts_unless_it_is_forged() {
 fn a_restart_ends_waits_and_receipts() {
     let web = with_queue(Web::start(&[]));
     add(&web, "q", &["a"]);
-    let (old, mut waiting) = (receive(&web), Waiting::start(&web));
+    let old = receive(&web);
+    let mut waiting = Waiting::start(&web);
     web.broker.stop(Signal::TERM);
     assert_eq!(waiting.answer(), (503, json!({"error": "the broker is stopping"})));
     let web = &Web::start_in(web.dir, &["--listen", "127.0.0.1:0"]);
@@ -182,8 +184,11 @@ fn the_default_topic_is_the_only_one_of_the_group() {
 
 #[test]
 fn describe_and_the_switch_of_a_mirror_notice_workers() {
-    let (web, target) = (&with_queue(Web::start(&[])), TestBroker::start(&[]));
-    let (_waiting, from, to) = (Waiting::start(web), &web.broker.addresses[0], target.address());
+    let web = &with_queue(Web::start(&[]));
+    let target = TestBroker::start(&[]);
+    let _waiting = Waiting::start(web);
+    let from = &web.broker.addresses[0];
+    let to = target.address();
     for line in [
         format!("queue describe q -b {from}"),
         format!("mirror switch-group q --wait 1ms --from {from} --to {to}"),
@@ -205,7 +210,8 @@ fn workers_share_a_group_with_kafka_clients() {
     client(web, "topic create t --partitions 1");
     client(web, "config set --group q share.auto.offset.reset=earliest");
     add(web, "t", &["a", "b", "c"]);
-    let (mut member, wanted) = (Member::join(web), json!({"topic": "t", "wait_ms": 0}));
+    let mut member = Member::join(web);
+    let wanted = json!({"topic": "t", "wait_ms": 0});
     let job = &call(web, "receive", wanted.clone()).1["jobs"][0];
     assert_eq!((brief(job), member.take()), (("a", 1), vec![1, 2]));
     assert_eq!(call(web, "receive", wanted).1, json!({"jobs": []}));
@@ -265,7 +271,8 @@ fn permissions_apply_before_and_after_the_wait() {
 #[test]
 fn many_workers_wait_in_order_beside_other_clients_and_one_that_has_left_takes_no_job() {
     // Other HTTP clients get 32 connections, and 128 changes may run.
-    let (dir, args) = (dir(), [ONE_THREAD, ["--set", "http.listen=127.0.0.1:0"]].concat());
+    let dir = dir();
+    let args = [ONE_THREAD, ["--set", "http.listen=127.0.0.1:0"]].concat();
     let web = &with_queue(Web::of(Ottla::start_limited(dir.path(), "ulimit -n 1024", &args), dir));
     let mut all = Vec::from_iter((0..150).map(|_| Waiting::start(web)));
     for mut gone in all.drain(..5) {

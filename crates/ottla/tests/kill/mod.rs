@@ -48,7 +48,8 @@ impl Workload {
         let address = broker.address;
         self.verify(&broker);
         let (acknowledged, heard) = mpsc::channel();
-        let (writers, turnover) = (&mut self.writers, &mut self.turnover);
+        let writers = &mut self.writers;
+        let turnover = &mut self.turnover;
         thread::scope(|scope| {
             let work = |writer| {
                 let acknowledged = acknowledged.clone();

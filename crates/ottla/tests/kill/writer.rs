@@ -162,7 +162,8 @@ pub fn verify(client: &mut Client, writers: &mut [Writer]) {
     let mut found = HashSet::new();
     for partition in PARTITIONS {
         let batches = client.read_all(partition).unwrap();
-        let (mut next, mut last_epoch) = (0, 0);
+        let mut next = 0;
+        let mut last_epoch = 0;
         let mut last_of_writer: BTreeMap<usize, usize> = BTreeMap::new();
         for batch in &batches {
             let offset = batch.header().base_offset.0;

@@ -75,7 +75,8 @@ fn cross(budget_mib: usize, batch_parts: usize, sample: &[Compression], start: &
         "--memory {budget_mib}MiB --mqtt 127.0.0.1:0 --set mqtt.topic=t --set message.max.bytes=100000000"
     );
     let mut run = Run::new(start(&Vec::from_iter(args.split(' '))));
-    let (budget, has_all) = (budget_mib << 20, readers::is_long_run());
+    let budget = budget_mib << 20;
+    let has_all = readers::is_long_run();
     let record_bytes_max = (budget / 8).max(8 << 20);
     let codecs = if has_all { &CODECS[..] } else { sample_or_full(sample, &CODECS[..]) };
     for (codec, usual_writer) in CODECS.into_iter().zip(Writer::ALL).filter(|(it, _)| codecs.contains(it)) {
@@ -153,7 +154,8 @@ impl Run {
 
     /// A schedule refuses the record. A plain topic stores it unopened, and whoever must open it gives the same error.
     fn check_above(&mut self, codec: Compression, bytes: usize) {
-        let (value, offset) = ("x".repeat(bytes), self.records);
+        let value = "x".repeat(bytes);
+        let offset = self.records;
         assert_eq!(writers::produce(&self.web, "later", codec, &value), ErrorCode::MESSAGE_TOO_LARGE);
         Writer::Kafka.write(&self.web, codec, &value);
         readers::check_unopened(&self.web, "t", offset, codec, &value);

@@ -46,7 +46,8 @@ pub fn device(web: &Web, id: &str) -> Client {
 }
 
 pub fn produce(web: &Web, topic: &str, codec: Compression, value: &str) -> ErrorCode {
-    let (timestamp, mut batch) = (SystemClock::new().wall(), BatchBuilder::new());
+    let timestamp = SystemClock::new().wall();
+    let mut batch = BatchBuilder::new();
     let headers = &[NewHeader { key: "deliver-at", value: Some(b"0") }];
     batch.push(&NewRecord { timestamp, key: Some(b"k"), value: Some(value.as_bytes()), headers }).unwrap();
     let batch = RecordBatch::parse(batch.build().unwrap()).unwrap();

@@ -7,7 +7,8 @@ use crate::{alert_receiver::Receiver, cli::shell::Shell};
 
 #[test]
 fn a_test_shows_the_receivers_reason_and_an_unknown_code() {
-    let (receiver, dir) = (Receiver::start(), dir());
+    let receiver = Receiver::start();
+    let dir = dir();
     receiver.log.lock().unwrap().refusal = Some(r#"{"error": {"message": "no hook\nat /secret"}}"#);
     let [url, _] = receiver.settings();
     let ignore = "--set=alert.ignore= memory-waits , group_stuck:nightly";

@@ -100,7 +100,8 @@ fn only_a_restore_takes_over_and_the_replaced_broker_stops() {
 
 #[test]
 fn a_broker_that_stops_by_itself_sends_an_alert() {
-    let (site, receiver) = (Site::new(), Receiver::start());
+    let site = Site::new();
+    let receiver = Receiver::start();
     let [url, heartbeat] = receiver.settings();
     let old = site.serve(&["--set", &url, "--set", &heartbeat]);
     wait_for_copy(&old);
@@ -116,8 +117,10 @@ fn a_broker_that_stops_by_itself_sends_an_alert() {
 
 #[test]
 fn a_broker_that_lost_its_bucket_while_stopped_sends_one_alert_whose_command_takes_it_back() {
-    let (site, receiver) = (Site::new(), Receiver::start());
-    let (dir, [alerts, _]) = (site.shell.dir.path(), receiver.settings());
+    let site = Site::new();
+    let receiver = Receiver::start();
+    let dir = site.shell.dir.path();
+    let [alerts, _] = receiver.settings();
     let args = ["--bucket", &site.url, "--set=bucket.interval.ms=100", "--set", &alerts];
     let original = Ottla::start(dir, &args);
     site.run(&original, "ottla topic create orders; echo tea | ottla produce orders");
@@ -149,7 +152,8 @@ fn a_broker_that_lost_its_bucket_while_stopped_sends_one_alert_whose_command_tak
 #[test]
 fn a_snapshot_that_takes_the_bucket_back_reports_the_newer_data() {
     let site = Site::new();
-    let (dir, args) = (site.shell.dir.path(), ["--bucket", &site.url, "--set=bucket.interval.ms=100"]);
+    let dir = site.shell.dir.path();
+    let args = ["--bucket", &site.url, "--set=bucket.interval.ms=100"];
     for (topic, after) in
         [("old", "cp -a ottla-data snapshot"), ("new", "rm -r ottla-data; mv snapshot ottla-data")]
     {
@@ -180,7 +184,8 @@ fn a_restore_says_how_old_its_data_is_and_that_newer_data_existed() {
     site.run(&old.broker, "echo scone | ottla produce orders");
     old.broker.stop(Signal::TERM);
     let restore = |flags: &str| site.shell.run(&format!("ottla storage restore {} {flags}", site.url));
-    let (age, newer) = (" old at the restore", "newer data existed: the backup has later restore points");
+    let age = " old at the restore";
+    let newer = "newer data existed: the backup has later restore points";
     check_has(&restore(&format!("--data early --at {before}")), &[age, newer]);
     let output = restore("--data newest");
     assert!(output.contains(age) && !output.contains("newer data"), "{output}");
@@ -247,7 +252,8 @@ fn a_restore_goes_back_to_before_a_deletion() {
 
 #[test]
 fn going_back_does_not_create_admin_with_its_first_password() {
-    let (site, first) = (Site::new(), "--set=admin.password=first");
+    let site = Site::new();
+    let first = "--set=admin.password=first";
     let old = site.with_orders();
     let before = wait_for_copy(&old);
     old.broker.stop(Signal::TERM);
@@ -291,7 +297,8 @@ fn a_restore_changes_no_object_and_a_check_finds_damage() {
     let site = Site::new();
     let web = site.with_orders();
     web.broker.stop(Signal::TERM);
-    let (Site { shell, url }, objects) = (&site, site.shell.run(OBJECTS));
+    let Site { shell, url } = &site;
+    let objects = site.shell.run(OBJECTS);
     let check = format!("ottla storage check {url}");
     let output = shell.run(&format!("{check} && ottla storage restore {url} --data drill"));
     assert!(output.contains("to drill: 1 topic") && !output.contains("[exit"), "{output}");

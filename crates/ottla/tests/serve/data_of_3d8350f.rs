@@ -58,7 +58,8 @@ pub fn sarama_timestamp(partition: i32, offset: i64) -> i64 {
 
 /// Unpacks an archive of `released/` into a new directory.
 pub fn unpack(name: &str) -> TempDir {
-    let (dir, archives) = (dir(), Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/serve/released"));
+    let dir = dir();
+    let archives = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/serve/released");
     let mut tar = Command::new("tar");
     assert!(tar.arg("-xzf").arg(archives.join(name)).arg("-C").arg(dir.path()).status().unwrap().success());
     dir
@@ -111,7 +112,8 @@ fn check_records(broker: SocketAddr) {
     };
     assert_eq!(read(broker, "prices --until end"), Vec::from_iter((26..34).map(price)));
 
-    let (committed, plain) = (named("committed", [0, 1, 6, 7, 12, 13]), named("plain", [20]));
+    let committed = named("committed", [0, 1, 6, 7, 12, 13]);
+    let plain = named("plain", [20]);
     // The count makes the consumer wait for the last marker.
     assert_eq!(read(broker, "payments --read-committed -n 7 --idle 60s"), [committed, plain].concat());
     let stage =

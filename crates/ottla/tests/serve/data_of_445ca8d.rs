@@ -143,7 +143,8 @@ pub fn check_directory(dir: &Path, arguments: &[&str], check_stored: &dyn Fn(Soc
 /// Unpacks an archive, and replaces its data directory by the restored backup.
 pub fn restore_backup(archive: &str) -> TempDir {
     let dir = unpack(archive);
-    let (backup, data) = (dir.path().join("backup"), dir.path().join("ottla-data"));
+    let backup = dir.path().join("backup");
+    let data = dir.path().join("ottla-data");
     std::fs::remove_dir_all(&data).unwrap();
     run(&format!("storage restore {} --data {}", backup.display(), data.display()));
     dir

@@ -48,7 +48,8 @@ fn backup(restarts: bool) -> (Shell, String) {
     broker.stop(Signal::TERM);
     if restarts {
         let bases = || fs::read_dir(dir.join("bucket/bases")).unwrap().count();
-        let (before, broker) = (bases(), start());
+        let before = bases();
+        let broker = start();
         assert!(eventually(|| bases() > before));
         broker.stop(Signal::TERM);
     }
@@ -120,10 +121,8 @@ fn a_drill_fails_if_records_are_missing() {
 #[test]
 fn every_restore_warns_of_a_time_in_the_future() {
     let (shell, url) = backup(false);
-    let (at, warning) = (
-        "--at=2999-01-01T00:00:00Z",
-        "2999-01-01T00:00:00Z, is [..] days in the future[..]restore point of 2[..]",
-    );
+    let at = "--at=2999-01-01T00:00:00Z";
+    let warning = "2999-01-01T00:00:00Z, is [..] days in the future[..]restore point of 2[..]";
     for command in [format!("drill {url}"), format!("restore {url} --data new")] {
         shell.check(
             &format!("ottla storage {command} {at} >said 2>&1; head -1 said"),
@@ -152,7 +151,8 @@ fn a_restore_and_an_undelete_wait_for_a_busy_store_from_their_first_request() {
         let restores = answers.map(|answer| ("restore", answer));
         for (command, (status, body)) in restores.into_iter().chain([("undelete", (503, BUSY))]) {
             scope.spawn(move || {
-                let (store, shell) = (TcpListener::bind("127.0.0.1:0").unwrap(), Shell::new("127.0.0.1:1"));
+                let store = TcpListener::bind("127.0.0.1:0").unwrap();
+                let shell = Shell::new("127.0.0.1:1");
                 let mut restore = shell.command("ottla");
                 restore.args(["storage", command, "s3://backups/events"]).stderr(Stdio::null());
                 restore.env("AWS_ENDPOINT_URL", format!("http://{}", store.local_addr().unwrap()));
@@ -229,7 +229,8 @@ fn a_command_follows_its_broker_through_forwarded_ports_and_a_restart() {
         [&given, &advertised].iter().for_each(|it| it.set_server(broker.addresses[0]));
         broker
     };
-    let (broker, address) = (start(), given.address().to_string());
+    let broker = start();
+    let address = given.address().to_string();
     shell.check(
         &format!("ottla topic create t -b {address} >said && echo one | ottla produce t -b {address}"),
         "Wrote [..]",

@@ -198,7 +198,8 @@ fn the_number_of_reserved_member_ids_is_limited() {
     let dir = dir();
     let broker = Ottla::start(dir.path(), &["--memory", "64MiB"]);
     let mut honest = Honest::join(&broker);
-    let (mut given, mut refused) = (0, 0);
+    let mut given = 0;
+    let mut refused = 0;
     flood(&broker, &mut honest, 9, (0..12_000).map(|_| joining("crowd", 0)), |answer| {
         match answer.error_code {
             ErrorCode::MEMBER_ID_REQUIRED => given += 1,

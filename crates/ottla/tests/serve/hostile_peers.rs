@@ -46,7 +46,8 @@ fn hostile_bytes(number: u32, half: usize) -> Vec<u8> {
 #[ignore = "needs 16384 open files: run .ci/check-ignored"]
 fn hostile_connections_cost_little_memory_and_few_log_lines() {
     raise_file_limit();
-    let (dir, authority) = (dir(), Authority::new());
+    let dir = dir();
+    let authority = Authority::new();
     fs::write(dir.path().join("broker.pem"), authority.sign("broker")).unwrap();
     fs::write(dir.path().join("server.properties"), SETTINGS).unwrap();
     let broker = Ottla::start_on(dir.path(), &["--config", "server.properties"]);
@@ -54,8 +55,10 @@ fn hostile_connections_cost_little_memory_and_few_log_lines() {
     let mut old = connect();
     assert_eq!(log_in(&mut old, "admin", "secret"), ErrorCode::NONE);
 
-    let (before, begun) = (broker.anonymous_bytes(), Instant::now());
-    let (mut hostile, mut most) = (Vec::new(), before);
+    let before = broker.anonymous_bytes();
+    let begun = Instant::now();
+    let mut hostile = Vec::new();
+    let mut most = before;
     for number in 0..CONNECTIONS {
         sleep((DURATION * number / CONNECTIONS).saturating_sub(begun.elapsed()));
         let listener = number as usize % 3;

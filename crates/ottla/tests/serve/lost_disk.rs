@@ -26,7 +26,8 @@ fn an_exactly_once_pipeline_outlives_two_disks() {
     let mut web = start(&[]);
     shell(&web).check("for topic in in out; do ottla topic create $topic -p 3; done >log 2>&1", "");
     for round in ["first", "second"] {
-        let (shell, pipeline) = (shell(&web), Pipeline::start(web.broker.addresses[0]));
+        let shell = shell(&web);
+        let pipeline = Pipeline::start(web.broker.addresses[0]);
         let script = format!(
             "exec ottla produce in -q -K : < <(for n in {{1..20000}}; do echo $n:{round}-$n || break; sleep 0.01; done)"
         );

@@ -364,7 +364,8 @@ fn check_produced_after(broker: &Ottla) {
 
 #[test]
 fn the_cluster_id_is_created_once() {
-    let (dir, other) = (dir(), tempfile::tempdir().unwrap());
+    let dir = dir();
+    let other = tempfile::tempdir().unwrap();
     let broker = Ottla::start(dir.path(), &[]);
     let id = cluster_id(&mut broker.client());
     assert!(!id.is_empty());
@@ -382,7 +383,9 @@ fn it_shuts_down_cleanly_while_clients_are_connected() {
     let dir = dir();
     for (turn, signal) in [Signal::TERM, Signal::INT].into_iter().enumerate() {
         let broker = Ottla::start(dir.path(), &[]);
-        let (mut idle, mut waiting, mut half) = (broker.client(), broker.client(), broker.client());
+        let mut idle = broker.client();
+        let mut waiting = broker.client();
+        let mut half = broker.client();
         create(&mut idle, "a");
         let written = turn as i64 * 2;
         check_produced(&mut idle, "a", &["1", "2"], written);
@@ -413,7 +416,8 @@ fn group_members_continue_after_a_shutdown_and_after_a_kill() {
     let dir = dir();
     let settings = &["--set", "group.initial.rebalance.delay.ms=0"];
     let broker = Ottla::start(dir.path(), settings);
-    let (mut client, mut late) = (broker.client(), broker.client());
+    let mut client = broker.client();
+    let mut late = broker.client();
     create(&mut client, "orders");
     let protocols = || vec![JoinGroupRequestProtocol { name: "range".into(), ..Default::default() }];
     let joining = || JoinGroupRequest {
@@ -424,7 +428,8 @@ fn group_members_continue_after_a_shutdown_and_after_a_kill() {
         ..JoinGroupRequest::default()
     };
     let joined = client.call(3, &joining());
-    let (member_id, generation_id) = (joined.member_id.clone(), joined.generation_id);
+    let member_id = joined.member_id.clone();
+    let generation_id = joined.generation_id;
     assert_eq!((joined.error_code, generation_id), (ErrorCode::NONE, 1), "{joined:?}");
     let all = SyncGroupRequestAssignment {
         member_id: member_id.clone(),

@@ -81,7 +81,9 @@ fn flood(mut client: Client) -> i64 {
 fn kills_under_load_lose_nothing_and_repeat_nothing_with_qos_2() {
     let kills = std::env::var("OTTLA_KILLS").map_or(3, |kills| kills.parse().unwrap());
     for qos in [1, 2] {
-        let (dir, random, mut device) = (dir(), SeededRandom::new(qos.into()), Device::new(5, "n/#", qos));
+        let dir = dir();
+        let random = SeededRandom::new(qos.into());
+        let mut device = Device::new(5, "n/#", qos);
         let mut flooded = 0;
         for _ in 0..kills {
             let broker = Ottla::start(dir.path(), &MQTT);
@@ -98,7 +100,8 @@ fn kills_under_load_lose_nothing_and_repeat_nothing_with_qos_2() {
             assert_eq!(device.run(address(&broker), u32::MAX, persist), Ok(false));
             flooded += flooding.join().unwrap();
         }
-        let (broker, total) = (Ottla::start(dir.path(), &MQTT), device.published + TOPICS);
+        let broker = Ottla::start(dir.path(), &MQTT);
+        let total = device.published + TOPICS;
         assert_eq!(device.run(address(&broker), total, |_| true), Ok(true));
         assert!(flooded > 0 && end_offset(&mut broker.client(), "mqtt") >= flooded + i64::from(total));
     }
@@ -119,7 +122,8 @@ fn an_idle_client_takes_at_most_4_kib() {
         client.subscribe(&format!("devices/{number}/commands"), 1);
         client
     };
-    let (_first, before) = (connect(0), broker.anonymous_bytes());
+    let _first = connect(0);
+    let before = broker.anonymous_bytes();
     let clients = Vec::from_iter((1..=count).map(connect));
     let each = (broker.anonymous_bytes() - before) / clients.len();
     println!("each of {count} clients takes {each} bytes");

@@ -14,7 +14,8 @@ use crate::{cli::shell::Shell, http::web::Web};
 #[test]
 fn the_commands_show_and_disconnect_devices_and_the_log_names_them() {
     let web = Web::start(&["--mqtt", "127.0.0.1:0"]);
-    let (shell, mqtt) = (Shell::new(web.broker.addresses[0]), address(&web.broker));
+    let shell = Shell::new(web.broker.addresses[0]);
+    let mqtt = address(&web.broker);
     assert_eq!(web.broker.line("warning"), None);
     let mut lamp = Client::connect(mqtt, &Hello::persistent("lamp/7"));
     lamp.subscribe("lamps/7/#", 1);
@@ -110,7 +111,8 @@ fn a_locked_user_loses_its_connections_and_all_permissions_until_the_denies_are_
         "Added ann.\n",
     );
     let hello = Hello { login: Some(("ann", "secret")), ..Hello::new("d") };
-    let (connect, message) = (|| Client::connect(address(&web.broker), &hello), Message::new("a", "", 1));
+    let connect = || Client::connect(address(&web.broker), &hello);
+    let message = Message::new("a", "", 1);
     let mut device = connect();
     assert_eq!(device.try_publish(&message), 0);
     shell.check("ottla user lock ann --yes", "Locked out ann.\n");

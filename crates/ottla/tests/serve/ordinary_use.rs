@@ -42,7 +42,9 @@ struct Case {
 /// Consumers that catch up on fresh records used to wait for each other's memory.
 #[test]
 fn consumers_catch_up_at_the_smallest_budget() {
-    let (partitions, record_bytes, codec) = (100, 100_000, Compression::None);
+    let partitions = 100;
+    let record_bytes = 100_000;
+    let codec = Compression::None;
     Case {
         budget_mib: 32,
         partitions,
@@ -134,7 +136,8 @@ impl Case {
         let is_own = |number: &usize| number % self.partitions % self.clients == client;
         let mut consumer = kafka.consumer().build().unwrap();
         consumer.assign((0..self.partitions).filter(is_own).map(|it| ("load", it as i32, StartAt::Earliest)));
-        let (expected, mut numbers) = (Vec::from_iter((0..self.records()).filter(is_own)), Vec::new());
+        let expected = Vec::from_iter((0..self.records()).filter(is_own));
+        let mut numbers = Vec::new();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         while numbers.len() < expected.len() {
             let record = runtime.block_on(async { tokio::time::timeout(PATIENCE, consumer.recv()).await });
@@ -168,8 +171,10 @@ impl Case {
 
 /// Asks for metadata until the load is over. Returns the longest wait, and the broker's peak of anonymous memory.
 fn watch(broker: &Ottla, is_over: &AtomicBool) -> (Duration, usize) {
-    let (mut client, clock) = (broker.client(), SystemClock::new());
-    let (mut slowest, mut peak) = (Duration::ZERO, 0);
+    let mut client = broker.client();
+    let clock = SystemClock::new();
+    let mut slowest = Duration::ZERO;
+    let mut peak = 0;
     while !is_over.load(Ordering::Relaxed) {
         let begun = clock.monotonic();
         let metadata = client.call(9, &MetadataRequest { topics: None, ..Default::default() });

@@ -70,7 +70,8 @@ fn a_stalled_reader_loses_counted_lines_but_none_of_the_audit_log() {
     assert!(eventually(|| has_condition(&web, "log-lines-dropped")));
     assert_eq!(web.status("/readyz"), 200);
 
-    let (mut lines, mut has_audit_line) = (BufReader::new(reader).lines(), false);
+    let mut lines = BufReader::new(reader).lines();
+    let mut has_audit_line = false;
     let reported = lines.by_ref().map(Result::unwrap).find_map(|line| {
         has_audit_line |= line.contains("ottla_audit") && line.contains("audited");
         line.strip_prefix("ottla: dropped lines that could not be written here: ")?.parse().ok()
@@ -95,7 +96,8 @@ fn a_closed_reader_is_reported() {
 fn a_late_reader_of_a_non_blocking_pipe_gets_all_lines_at_the_exit() {
     let (mut reader, writer) = io::pipe().unwrap();
     rustix::io::ioctl_fionbio(&writer, true).unwrap();
-    let (web, mut log) = (start(writer), String::new());
+    let web = start(writer);
+    let mut log = String::new();
     join_and_leave(&mut web.broker.client(), 20);
     thread::scope(|scope| {
         scope.spawn(|| web.broker.stop(Signal::TERM));
@@ -110,7 +112,8 @@ fn a_full_output_hangs_neither_the_start_nor_the_stop() {
     full.set_nonblocking(true).unwrap();
     while full.write(&[0; 4096]).is_ok() {}
     full.set_nonblocking(false).unwrap();
-    let (dir, stream) = (dir(), || OwnedFd::from(full.try_clone().unwrap()));
+    let dir = dir();
+    let stream = || OwnedFd::from(full.try_clone().unwrap());
     let spawn = |args: &[&str]| {
         let mut command = command(dir.path(), args);
         (Manager::of(&mut command), Process::spawn(command.stdout(stream()).stderr(stream())).unwrap())

@@ -16,7 +16,8 @@ struct Container {
 
 impl Container {
     fn start(protocol: &str, more: &[(&'static str, &str)]) -> Self {
-        let (dir, authority) = (dir(), Authority::new());
+        let dir = dir();
+        let authority = Authority::new();
         fs::write(dir.path().join("broker.pem"), authority.sign("broker")).unwrap();
         fs::write(dir.path().join("ca.pem"), authority.pem()).unwrap();
         fs::write(dir.path().join("other.pem"), Authority::self_signed(4096)).unwrap();

@@ -12,7 +12,8 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const CREATED: Duration = Duration::from_secs(1_700_000_000);
 
 fn directory() -> TempDir {
-    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::generate(CREATED).unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Authority::generate(CREATED).unwrap();
     for (name, text) in [
         (CERTIFICATE_FILE, authority.certificate_pem().into()),
         (KEY_FILE, authority.key_pem()),
@@ -71,7 +72,9 @@ fn a_new_name_gets_into_the_certificate() {
 
 #[test]
 fn files_of_another_authority_replace_nothing() {
-    let (dir, other, late) = (directory(), directory(), CREATED + DAY * 400);
+    let dir = directory();
+    let other = directory();
+    let late = CREATED + DAY * 400;
     let take = |name| fs::copy(other.path().join(name), dir.path().join(name)).unwrap();
     take(KEY_FILE);
     check(&dir, late, Err("ca.key and ca.crt are not from the same run of `ottla init`"));

@@ -257,7 +257,8 @@ fn a_backup_keeps_its_time_and_a_snapshot_gets_an_estimate() {
     let dir = dir();
     let dir = dir.path();
     let note = |name: &str| RestoreNote::read(&dir.join(name)).unwrap().unwrap();
-    let (before, broker) = (SystemClock::new().wall(), Ottla::start(dir, &[]));
+    let before = SystemClock::new().wall();
+    let broker = Ottla::start(dir, &[]);
     succeed(dir, "storage backup backup");
     assert!(!broker.stop_and_read().contains("restored"));
     assert!(succeed(dir, "storage restore backup --data restored").contains("old at the restore"));

@@ -69,7 +69,8 @@ fn a_removed_admin_returns_only_if_the_operator_adds_it() {
     assert_eq!(web.status("/api/v1/users"), 200);
 
     // No broker has seen this admin.
-    let (dir, shell) = (dir(), Shell::new(""));
+    let dir = dir();
+    let shell = Shell::new("");
     let data = format!("--data {}/ottla-data 2>/dev/null", dir.path().display());
     shell.check(
         &format!("echo old | ottla user add admin {data}; ottla user remove admin {data}"),

@@ -96,7 +96,8 @@ fn an_import_from_a_kafka_with_users_is_secured() {
 #[test]
 fn the_mark_of_init_survives_tools_and_damage() {
     let shell = Shell::new("");
-    let (dir, open) = (shell.dir.path(), ["--listen=127.0.0.1:0", "--set=http.listen=off"]);
+    let dir = shell.dir.path();
+    let open = ["--listen=127.0.0.1:0", "--set=http.listen=off"];
     let refused_after = |script: &str, advice: &str| {
         shell.check(&format!("({script}) >log 2>&1 || cat log"), "");
         check_refused(dir, &open, 2, &[advice, "--insecure", "ottla storage drill"]);

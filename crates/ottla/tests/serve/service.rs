@@ -49,7 +49,9 @@ pub fn has_condition(web: &Web, code: &str) -> bool {
 
 #[test]
 fn sighup_reloads_the_certificates() {
-    let (dir, old, new) = (dir(), Authority::new(), Authority::new());
+    let dir = dir();
+    let old = Authority::new();
+    let new = Authority::new();
     let file = dir.path().join("broker.pem");
     fs::write(&file, old.sign("broker")).unwrap();
     let web =
@@ -95,7 +97,8 @@ fn a_gateway_reports_its_start_and_survives_sighup() {
 
 #[test]
 fn only_the_unit_gets_exit_codes_for_restarts() {
-    let (dir, taken) = (dir(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let dir = dir();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     for (flag, expected) in [
         ("--set=a=b", [2, 2]),
         (&format!("--listen={}", taken.local_addr().unwrap()), [3, 3]),

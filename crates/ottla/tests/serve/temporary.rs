@@ -35,7 +35,8 @@ fn directories(dir: &Path) -> usize {
 #[test]
 fn it_ends_and_cleans_up_when_its_input_closes() {
     let dir = dir();
-    let ((reader, writer), (ours, theirs)) = (std::io::pipe().unwrap(), UnixStream::pair().unwrap());
+    let (reader, writer) = std::io::pipe().unwrap();
+    let (ours, theirs) = UnixStream::pair().unwrap();
     let inputs: [(OwnedFd, OwnedFd); 2] = [(reader.into(), writer.into()), (theirs.into(), ours.into())];
     for (input, other_end) in inputs {
         let mut process = Process::spawn(temporary(dir.path(), &[]).stdin(input)).unwrap();
@@ -120,7 +121,8 @@ fn lists_are_complete_although_a_broker_has_just_frozen() {
 
 #[test]
 fn many_run_at_once() {
-    let (dir, count) = (dir(), if ottla_testing_internal::checks_times() { 100 } else { 10 });
+    let dir = dir();
+    let count = if ottla_testing_internal::checks_times() { 100 } else { 10 };
     let mut processes =
         Vec::from_iter((0..count).map(|_| Process::spawn(&mut temporary(dir.path(), &[])).unwrap()));
     for process in &mut processes {

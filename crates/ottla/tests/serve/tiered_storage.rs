@@ -59,7 +59,8 @@ fn check_protection(broker: &Ottla, shell: &Shell) {
 #[test]
 fn turning_tiering_off_downloads_or_deletes_the_evicted_records() {
     for (deletes, start, left) in [(false, 0, "a\nb\nc\n"), (true, 2, "c\n")] {
-        let (data, bucket) = (dir(), dir());
+        let data = dir();
+        let bucket = dir();
         let url = format!("--bucket=file://{}", bucket.path().display());
         let broker = Ottla::start(data.path(), &[&url, "--set=log.retention.check.interval.ms=100"]);
         let shell = Shell::new(broker.addresses[0]);

@@ -34,7 +34,8 @@ fn listen(receiver: &Receiver, minutes: u64) -> (Vec<String>, usize) {
 #[test]
 fn no_broker_sends_a_heartbeat_while_alerts_are_refused() {
     simulate(1, |_| {
-        let (receiver, site) = (Receiver::start(), Site::new());
+        let receiver = Receiver::start();
+        let site = Site::new();
         receiver.log.lock().unwrap().refusal = Some("channel_is_archived");
         let _members = start_cluster(&site, &receiver);
         assert!(listen(&receiver, 2).1 > 0);
@@ -48,7 +49,8 @@ fn no_broker_sends_a_heartbeat_while_alerts_are_refused() {
 #[test]
 fn a_heartbeat_that_hangs_raises_a_condition_until_it_arrives() {
     simulate(1, |_| {
-        let (receiver, site) = (Receiver::start(), Site::new());
+        let receiver = Receiver::start();
+        let site = Site::new();
         receiver.log.lock().unwrap().hanging = Some(Vec::new());
         let member = site.join(1, &[&receiver.settings()[1]], Options::new);
         let cases = || member.kafka.broker().conditions().cases("heartbeat-fails");
@@ -63,7 +65,8 @@ fn a_heartbeat_that_hangs_raises_a_condition_until_it_arrives() {
 #[test]
 fn the_fault_of_a_broker_that_has_left_is_not_resolved() {
     simulate(1, |_| {
-        let (receiver, site) = (Receiver::start(), Site::new());
+        let receiver = Receiver::start();
+        let site = Site::new();
         let [_one, other] = start_cluster(&site, &receiver);
         assert_eq!(listen(&receiver, 3).0, ["begun retention-paused"]);
         drop(other);
@@ -76,7 +79,8 @@ fn the_fault_of_a_broker_that_has_left_is_not_resolved() {
 #[test]
 fn an_alert_ends_after_a_restore_which_lacks_the_file_of_alerts() {
     simulate(1, |_| {
-        let (receiver, dir) = (Receiver::start(), scratch_dir());
+        let receiver = Receiver::start();
+        let dir = scratch_dir();
         let [url, _] = receiver.settings();
         let settings = [&url, "alert.ignore=disk-almost-full,inodes-low", FAULT];
         let broker = TestBroker::in_directory(dir.path(), &settings);

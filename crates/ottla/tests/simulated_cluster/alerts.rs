@@ -52,7 +52,8 @@ fn let_groups_fall_behind(member: &Member, receiver: &Receiver) {
 #[test]
 fn a_cluster_sends_one_message_and_one_at_the_end_although_its_sender_dies() {
     simulate(1, |_| {
-        let (receiver, site) = (Receiver::start(), Site::new());
+        let receiver = Receiver::start();
+        let site = Site::new();
         let [one, other] = [1, 2].map(|id| receiver.join(&site, id));
         until(|| one.shards() == SHARDS / 2 && other.shards() == SHARDS / 2);
         let_groups_fall_behind(&one, &receiver);
@@ -70,7 +71,8 @@ fn a_cluster_sends_one_message_and_one_at_the_end_although_its_sender_dies() {
 #[test]
 fn a_loss_is_heard_although_many_others_are_open() {
     simulate(1, |_| {
-        let (receiver, site) = (Receiver::start(), Site::new());
+        let receiver = Receiver::start();
+        let site = Site::new();
         let [one, other] = [1, 2].map(|id| receiver.join(&site, id));
         until(|| one.shards() == SHARDS / 2 && other.shards() == SHARDS / 2);
         let lose = |topic: &str, groups: Vec<String>, records: usize| {
@@ -99,7 +101,8 @@ fn a_loss_is_heard_although_many_others_are_open() {
 #[test]
 fn a_receiver_that_hangs_gets_the_message_later() {
     simulate(1, |_| {
-        let (receiver, site) = (Receiver::start(), Site::new());
+        let receiver = Receiver::start();
+        let site = Site::new();
         let member = receiver.join(&site, 1);
         let broker = member.kafka.broker();
         let test = || site.runtime.block_on(broker.operator().operate(OperatorCall::TestAlerts)).unwrap();
@@ -123,7 +126,8 @@ fn a_receiver_that_hangs_gets_the_message_later() {
 #[test]
 fn one_stuck_partition_is_enough_for_an_alert() {
     simulate(1, |_| {
-        let (receiver, site) = (Receiver::start(), Site::new());
+        let receiver = Receiver::start();
+        let site = Site::new();
         let member = receiver.join(&site, 1);
         post(&member, "topics", json!({"name": "t", "partitions": 2}));
         commit_all(&member, "mail");
@@ -143,7 +147,8 @@ fn one_stuck_partition_is_enough_for_an_alert() {
 #[test]
 fn a_stopped_group_is_stuck_also_if_new_records_reach_only_partitions_without_its_commit() {
     simulate(1, |_| {
-        let (receiver, site) = (Receiver::start(), Site::new());
+        let receiver = Receiver::start();
+        let site = Site::new();
         let member = receiver.join(&site, 1);
         let produce = |partition: i32| {
             let records = vec![json!({"partition": partition, "value": "a"}); 5];
@@ -180,7 +185,8 @@ fn a_stopped_group_is_stuck_also_if_new_records_reach_only_partitions_without_it
 #[test]
 fn a_sender_that_restarts_repeats_nothing_and_reports_the_end() {
     simulate(1, |_| {
-        let (receiver, site) = (Receiver::start(), Site::new());
+        let receiver = Receiver::start();
+        let site = Site::new();
         let [one, other] = [1, 2].map(|id| receiver.join(&site, id));
         until(|| one.shards() == SHARDS / 2 && other.shards() == SHARDS / 2);
         let_groups_fall_behind(&one, &receiver);
@@ -196,7 +202,9 @@ fn a_sender_that_restarts_repeats_nothing_and_reports_the_end() {
 #[test]
 fn another_broker_sends_if_the_first_cannot_reach_the_receiver() {
     simulate(1, |_| {
-        let (unreachable, receiver, site) = (Receiver::start(), Receiver::start(), Site::new());
+        let unreachable = Receiver::start();
+        let receiver = Receiver::start();
+        let site = Site::new();
         unreachable.log.lock().unwrap().hanging = Some(Vec::new());
         let [one, other] = [unreachable.join(&site, 1), receiver.join(&site, 2)];
         until(|| one.shards() == SHARDS / 2 && other.shards() == SHARDS / 2);
@@ -213,7 +221,8 @@ fn another_broker_sends_if_the_first_cannot_reach_the_receiver() {
 #[test]
 fn an_outage_of_the_database_ends_no_alert() {
     simulate(1, |_| {
-        let (receiver, site) = (Receiver::start(), Site::new());
+        let receiver = Receiver::start();
+        let site = Site::new();
         let member = receiver.join(&site, 1);
         let_groups_fall_behind(&member, &receiver);
         assert_eq!(receiver.take_after(3), ["begun group-stuck mail"]);

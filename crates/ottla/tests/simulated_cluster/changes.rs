@@ -94,7 +94,8 @@ fn removing_a_user_ends_its_connections_to_other_brokers() {
 
 /// Lists a connection of this user.
 fn log_in(member: &Member, user: &str) -> Listed {
-    let (broker, peer) = (member.kafka.broker(), "127.0.0.1:1".parse().unwrap());
+    let broker = member.kafka.broker();
+    let peer = "127.0.0.1:1".parse().unwrap();
     let listed = broker.metrics().connections.add(peer, "kafka", "CLIENTS", broker.clock().wall());
     listed.claim(user);
     listed
@@ -214,8 +215,8 @@ fn a_user_changes_its_own_password_through_any_broker() {
         "ottla user remove ann --yes",
     ];
     for (turn, command) in commands.into_iter().enumerate() {
-        let (shell, old) =
-            (Shell::new(members[turn % 2].kafka.address()), members.each_ref().map(|it| log_in(it, "ann")));
+        let shell = Shell::new(members[turn % 2].kafka.address());
+        let old = members.each_ref().map(|it| log_in(it, "ann"));
         let login = format!(
             "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-256 -X sasl.username=ann -X sasl.password=p{turn}"
         );

@@ -277,7 +277,8 @@ fn deleted_queues_leave_neither_letters_nor_topics() {
         let members: [Member; 2] = site.start();
         let broker = members[0].kafka.broker();
         for round in 0..16 {
-            let (queue, letters) = (format!("q{round}"), format!("dlq.q{round}"));
+            let queue = format!("q{round}");
+            let letters = format!("dlq.q{round}");
             if round % 4 != 0 {
                 create(&members[0], &letters, 1, json!({"errors.deadletterqueue.group.enable": true}));
                 let setting = change("errors.deadletterqueue.topic.name", &letters);

@@ -184,7 +184,8 @@ fn a_consumer_gets_a_follower_only_with_a_way_back() {
             let site = Site::new();
             let [leader, follower] = &start(&site, "cluster.zone.replicas=true");
             produce(leader, 1, 10);
-            let (mut client, before) = (leader.kafka.client(), partition(leader).leader_epoch);
+            let mut client = leader.kafka.client();
+            let before = partition(leader).leader_epoch;
             let hello = ApiVersionsRequest {
                 client_software_name: software.into(),
                 client_software_version: "1".into(),

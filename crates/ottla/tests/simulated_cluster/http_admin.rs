@@ -42,8 +42,8 @@ fn a_transaction_of_another_coordinator_does_not_hang() {
     let leads =
         |member: &&Member| log(member).is_some_and(|log| member.kafka.broker().ownership().leads(&log));
     until(|| members.iter().any(|it| leads(&it)));
-    let (leader, coordinator) =
-        (members.iter().find(leads).unwrap(), members.iter().find(|it| !leads(it)).unwrap());
+    let leader = members.iter().find(leads).unwrap();
+    let coordinator = members.iter().find(|it| !leads(it)).unwrap();
     let id = (0..)
         .map(|number| format!("id-{number}"))
         .find(|id| coordinator.kafka.broker().ownership().coordinates(id))

@@ -80,8 +80,10 @@ fn a_broker_without_a_port_for_http_reports_and_makes_changes() {
             (json!(0), 404)
         );
 
-        let (mut client, subscribed_topic_names) = (other.client(), Some(vec!["a".into()]));
-        let (group_id, member_id) = (group.clone().into(), "m".into());
+        let mut client = other.client();
+        let subscribed_topic_names = Some(vec!["a".into()]);
+        let group_id = group.clone().into();
+        let member_id = "m".into();
         client.call(
             1,
             &ShareGroupHeartbeatRequest { group_id, member_id, subscribed_topic_names, ..Default::default() },
@@ -260,7 +262,8 @@ fn check_gaps(one: &Member, group: &str, reason: &str, refusal: u16) {
     ] {
         assert_eq!(timed("GET", path, Value::Null), 200, "{path}");
     }
-    let (group, own) = (format!("groups/{group}"), format!("groups/{}/offsets", name_at(&one.kafka)));
+    let group = format!("groups/{group}");
+    let own = format!("groups/{}/offsets", name_at(&one.kafka));
     for (method, path) in [
         ("GET", &*group),
         ("DELETE", &group),

@@ -85,7 +85,8 @@ fn jobs_that_may_have_crashed_a_worker_get_their_last_deliveries_one_after_the_o
         let site = Site::new();
         let members = site.start();
         until(|| members.iter().all(|it| it.shards() == SHARDS / 2));
-        let (remote, [first, second]) = (create(&members), &members);
+        let remote = create(&members);
+        let [first, second] = &members;
         let broker = first.kafka.broker();
         let topic = broker.topics().named("q").unwrap().clone();
         let local = topic.partitions.iter().position(|it| broker.ownership().leads(it)).unwrap();
@@ -154,7 +155,8 @@ fn a_takeover_ends_receipts_and_a_waiting_worker_gets_the_job() {
     simulate(1, |_| {
         let site = Site::new();
         let members = site.start();
-        let (partition, [first, second]) = (create(&members), &members);
+        let partition = create(&members);
+        let [first, second] = &members;
         add(first, partition);
         let old = receive(first);
         second.host.set_frozen(true);
@@ -169,7 +171,8 @@ fn a_leader_offers_jobs_only_while_no_other_can_have_taken_over() {
     simulate(1, |_| {
         let site = Site::new();
         let members = site.start();
-        let (partition, [first, second]) = (create(&members), &members);
+        let partition = create(&members);
+        let [first, second] = &members;
         add(first, partition);
         let queue = open(second, partition, &Arc::default());
         site.runtime.block_on(queue.refresh()).unwrap();

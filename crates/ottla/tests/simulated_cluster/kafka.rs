@@ -89,9 +89,9 @@ fn each_broker_describes_a_topic_that_another_has_just_created() {
         let [creator, other] = site.start();
         // Its heartbeats are late, so it knows only what it asks for.
         other.host.set_answer_delay(Duration::from_millis(100));
-        let (mut client, create) = (other.kafka.client(), |name| {
-            site.runtime.block_on(creator.kafka.broker().controller().get_or_create(name)).unwrap()
-        });
+        let mut client = other.kafka.client();
+        let create =
+            |name| site.runtime.block_on(creator.kafka.broker().controller().get_or_create(name)).unwrap();
         create("a");
         let resources = vec![DescribeConfigsResource {
             resource_type: 2,
@@ -163,8 +163,8 @@ fn all_brokers_name_the_same_controller_and_have_no_directories() {
         let moving = AlterReplicaLogDirsRequest { dirs, ..Default::default() };
         for member in &members {
             let mut client = member.kafka.client();
-            let (controller, quorum) =
-                (client.call(9, &MetadataRequest::default()).controller_id, client.call(2, &quorum));
+            let controller = client.call(9, &MetadataRequest::default()).controller_id;
+            let quorum = client.call(2, &quorum);
             assert_eq!([quorum.topics[0].partitions[0].leader_id, quorum.nodes[0].node_id], [controller; 2]);
             assert_eq!(
                 client.call(2, &moving).results[0].partitions[0].error_code,
@@ -202,7 +202,9 @@ fn lists_ask_for_a_retry_while_shards_load() {
 
     // A load takes more calls than a heartbeat. So the view names the heir first, and the storage freezes at that moment.
     heir.host.set_answer_delay(Duration::from_millis(500));
-    let (host, mut views, shard) = (heir.host.clone(), heir.cluster().changes(), Shard::of_name(&name));
+    let host = heir.host.clone();
+    let mut views = heir.cluster().changes();
+    let shard = Shard::of_name(&name);
     let (frozen, is_frozen) = mpsc::channel();
     site.runtime.spawn(async move {
         views.wait_for(|view| view.leader(shard).node == Some(1)).await.unwrap();

@@ -91,7 +91,8 @@ fn all_brokers_show_kafkajs_the_same_leader_and_other_clients_the_true_ones() {
         assert!(members.iter().all(|it| shown_by(it) == shown));
         assert!((1..=4).all(|node| shown.contains(&node)), "{shown:?}");
 
-        let (client_software_name, client_software_version) = ("kgo".into(), "1".into());
+        let client_software_name = "kgo".into();
+        let client_software_version = "1".into();
         let greeting =
             ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() };
         for (client_id, api_versions, metadata, expected) in [

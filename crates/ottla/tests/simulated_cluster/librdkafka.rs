@@ -23,7 +23,8 @@ fn only_librdkafka_loses_a_connection_that_is_silent_between_its_offsets_and_its
             ("apache-kafka-java", false, 60, false),
         ] {
             let mut client = member.kafka.client();
-            let (client_software_name, client_software_version) = (library.into(), "2.16.0".into());
+            let client_software_name = library.into();
+            let client_software_version = "2.16.0".into();
             let names =
                 ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() };
             client.call(3, &names);

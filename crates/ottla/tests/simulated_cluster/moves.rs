@@ -38,9 +38,11 @@ fn a_broker_relays_for_old_metadata_unless_a_retry_is_safe_and_cheaper() {
     simulate(1, |_| {
         let site = Site::new();
         let [_leader, other] = &start(&site, "cluster.balance.enable=false");
-        let (mut client, refused) = (other.kafka.client(), Err(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        let mut client = other.kafka.client();
+        let refused = Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         assert_eq!([1, 100_000].map(|bytes| produce(&mut client, bytes)), [Ok(0), Ok(1)]);
-        let (client_software_name, client_software_version) = ("librdkafka".into(), "2.8.0".into());
+        let client_software_name = "librdkafka".into();
+        let client_software_version = "2.8.0".into();
         client.call(
             3,
             &ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() },
@@ -80,7 +82,8 @@ fn behind(balancer: &TcpListener, mut node: Node) -> Options {
 fn a_new_broker_waits_for_its_address_unless_it_reaches_no_broker() {
     for reaches_others in [true, false] {
         simulate(1, move |_| {
-            let (site, balancer) = (Site::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+            let site = Site::new();
+            let balancer = TcpListener::bind("127.0.0.1:0").unwrap();
             balancer.set_nonblocking(true).unwrap();
             let old =
                 site.join(2, &[], |it| if reaches_others { Options::new(it) } else { behind(&balancer, it) });

@@ -37,7 +37,8 @@ fn cut_off(member: &Member) {
 
 fn connect(member: &Member) -> TestClient {
     let mut client = member.kafka.client();
-    let (client_software_name, client_software_version) = ("kgo".into(), "1".into());
+    let client_software_name = "kgo".into();
+    let client_software_version = "1".into();
     client
         .call(3, &ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() });
     client
@@ -66,7 +67,8 @@ fn it_lists_the_last_known_brokers_without_leaders_and_then_sends_the_client_awa
 
         let answer = client.call(12, &metadata(&["known", "new"]));
         assert_eq!(Vec::from_iter(answer.brokers.iter().map(|it| it.node_id)), [1, 2]);
-        let (partition, new) = (&answer.topics[0].partitions[0], &answer.topics[1]);
+        let partition = &answer.topics[0].partitions[0];
+        let new = &answer.topics[1];
         assert_eq!([partition.error_code, new.error_code], [ErrorCode::LEADER_NOT_AVAILABLE; 2]);
         assert_eq!(partition.leader_id, -1);
         thread::park_timeout(Duration::from_secs(2));

@@ -145,7 +145,8 @@ impl Brokers {
 
     /// Whether each partition has an offset of the group.
     fn offsets(&self, Group { id, topic, .. }: &Group) -> [bool; 2] {
-        let (name, partition_indexes) = (TOPICS[*topic].into(), PARTITIONS.into());
+        let name = TOPICS[*topic].into();
+        let partition_indexes = PARTITIONS.into();
         let topics = Some(vec![OffsetFetchRequestTopic { name, partition_indexes, ..Default::default() }]);
         let request = OffsetFetchRequest { group_id: id.clone().into(), topics, ..Default::default() };
         let answer = self.coordinator(id).client().call(7, &request);
@@ -161,7 +162,8 @@ impl Brokers {
                 partition_index,
                 ..Default::default()
             };
-            let (topic_name, partitions) = (name.to_owned().into(), PARTITIONS.map(start).into());
+            let topic_name = name.to_owned().into();
+            let partitions = PARTITIONS.map(start).into();
             let topics =
                 vec![AlterShareGroupOffsetsRequestTopic { topic_name, partitions, ..Default::default() }];
             let request = AlterShareGroupOffsetsRequest {

@@ -43,7 +43,8 @@ fn seeds_exist_for_every_message_and_layout() {
 
 /// The versions of a message whose encoding differs from the previous version.
 fn seed_versions(case: &Case) -> impl Iterator<Item = i16> {
-    let (name, first) = (case.name, *case.versions.start());
+    let name = case.name;
+    let first = *case.versions.start();
     case.versions.clone().filter(move |version| *version == first || SCHEMAS[name].changes_in(*version))
 }
 

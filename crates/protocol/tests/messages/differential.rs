@@ -74,7 +74,8 @@ fn an_unset_message_has_the_defaults_of_kafka() {
 /// Encodes values of one version in another version. This tests defaults, ignorable fields and null.
 #[test]
 fn other_versions_produce_the_same_bytes_or_errors_as_kafka() {
-    let (mut expressed, mut refused) = (0, 0);
+    let mut expressed = 0;
+    let mut refused = 0;
     each_value(|case, schema, version, value, bytes| {
         for other in case.versions.clone() {
             let expected = value::encode(schema, value, other);
@@ -99,7 +100,9 @@ fn other_versions_produce_the_same_bytes_or_errors_as_kafka() {
 /// them. Kafka and this crate reject those too.
 #[test]
 fn kafka_protocol_agrees_on_other_versions() {
-    let (mut expressed, mut refused, mut dropped) = (0, 0, 0);
+    let mut expressed = 0;
+    let mut refused = 0;
+    let mut dropped = 0;
     each_value(|case, schema, version, value, bytes| {
         for (versions, theirs) in case.theirs.iter().filter(|(versions, _)| versions.contains(&version)) {
             for other in case.versions.clone().filter(|other| versions.contains(other)) {

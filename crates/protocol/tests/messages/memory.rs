@@ -222,7 +222,8 @@ fn check_below_five_times<M: Message>(message: &M, version: i16) {
     let bytes = flat(&mut out);
     let mut reader = Reader::new(&bytes);
     let (_, allocated) = peak_bytes(|| M::decode(&mut reader, version).unwrap());
-    let (counted, size) = (reader.element_bytes(), bytes.len());
+    let counted = reader.element_bytes();
+    let size = bytes.len();
     assert!(allocated <= counted + FIXED_BYTES, "{allocated} of {counted}");
     assert!(counted < 5 * size, "{counted} for {size}");
 }
@@ -230,6 +231,7 @@ fn check_below_five_times<M: Message>(message: &M, version: i16) {
 #[track_caller]
 fn check_view(records: &Records, frame: &Bytes) {
     let Records::Bytes(records) = records else { panic!("no records") };
-    let (records, frame) = (records.as_ptr_range(), frame.as_ptr_range());
+    let records = records.as_ptr_range();
+    let frame = frame.as_ptr_range();
     assert!(frame.start <= records.start && records.end <= frame.end, "the records must not be copied");
 }

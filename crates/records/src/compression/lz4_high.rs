@@ -49,7 +49,8 @@ impl Searcher {
     pub(super) fn compress(&mut self, block: &[u8], out: &mut Vec<u8>) {
         self.last.fill(0);
         self.known = 0;
-        let (mut literals_at, mut at) = (0, 0);
+        let mut literals_at = 0;
+        let mut at = 0;
         while at + START_MARGIN <= block.len() {
             let Some(mut found) = self.find(block, at) else {
                 at += 1;

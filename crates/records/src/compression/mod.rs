@@ -198,7 +198,8 @@ impl<'a> Block<'a> {
         size: usize,
         decode: impl FnOnce(&mut [u8]) -> Result<usize, E>,
     ) -> Result<&[u8], E> {
-        (self.given, self.end) = (0, 0);
+        self.given = 0;
+        self.end = 0;
         if self.bytes.len() < size {
             // Free the old block first, so that there are never two.
             *self.bytes = Vec::new();

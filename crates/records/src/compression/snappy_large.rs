@@ -33,7 +33,8 @@ impl<'a> LargeBlock<'a> {
             return Err(Fault::TooLarge);
         }
         let header = block.iter().position(|byte| *byte < 0x80).ok_or(Fault::CutOff)?;
-        let (input, recent) = (&block[header + 1..], Vec::with_capacity(2 * window));
+        let input = &block[header + 1..];
+        let recent = Vec::with_capacity(2 * window);
         Ok(Self { input, literal: &[], recent, window, given: 0, size, decoded: 0 })
     }
 
@@ -112,7 +113,9 @@ mod tests {
 
     fn decode(block: &[u8], memory: usize) -> Result<Vec<u8>, Fault> {
         let size = snap::raw::decompress_len(block).map_err(|_| Fault::CutOff)?;
-        let (mut large, mut piece, mut all) = (LargeBlock::new(block, size, memory)?, [0; 5000], Vec::new());
+        let mut large = LargeBlock::new(block, size, memory)?;
+        let mut piece = [0; 5000];
+        let mut all = Vec::new();
         loop {
             assert!(large.allocated() <= memory);
             match large.decode(&mut piece)? {
@@ -124,7 +127,8 @@ mod tests {
 
     /// Text, runs and noise, which give every kind of element that the library writes.
     fn content(bytes: usize) -> Vec<u8> {
-        let (mut content, mut random) = (Vec::new(), 1_u32);
+        let mut content = Vec::new();
+        let mut random = 1_u32;
         let mut next = || {
             random = random.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
             random >> 16

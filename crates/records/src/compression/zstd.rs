@@ -417,13 +417,15 @@ mod tests {
             let level = Level::new(Compression::Zstd, number).unwrap();
             for bytes_max in [0, usize::MAX] {
                 let mut encoder = Encoder::within(level, bytes_max).unwrap();
-                let (mut out, memory) = (Vec::new(), Memory::unlimited());
+                let mut out = Vec::new();
+                let memory = Memory::unlimited();
                 encoder.start(&mut out, &memory).unwrap();
                 for _ in 0..20 {
                     encoder.write(&part, &mut out, &memory).unwrap();
                 }
                 encoder.finish(&[], &mut out, &memory).unwrap();
-                let (size, counted) = (encoder.context.sizeof(), encoder_size(level, bytes_max));
+                let size = encoder.context.sizeof();
+                let counted = encoder_size(level, bytes_max);
                 assert!(size <= counted, "level {number}: {size} bytes, but {counted} were counted");
             }
         }

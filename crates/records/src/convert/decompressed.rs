@@ -44,7 +44,8 @@ impl<'a> DecompressedRecords<'a> {
         decompressor: &'a mut Decompressor,
         memory: &'a Memory,
     ) -> Result<Self, ConvertError> {
-        let (header, payload) = (batch.header(), batch.payload());
+        let header = batch.header();
+        let payload = batch.payload();
         let count = header.record_count;
         if count < 0 {
             return Err(BatchError::RecordCount { count }.into());
@@ -66,7 +67,8 @@ impl<'a> DecompressedRecords<'a> {
     #[inline]
     pub(super) fn next_encoded(&mut self) -> Result<Option<(&[u8], Body<'_>)>, ConvertError> {
         self.input.skip(std::mem::take(&mut self.given));
-        let (index, count) = (self.index, self.count);
+        let index = self.index;
+        let count = self.count;
         if index == count {
             let extra = self.input.peek(1)?.len();
             return if extra == 0 {

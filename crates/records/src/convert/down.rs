@@ -81,7 +81,8 @@ fn downgrade_compressed(
     let payload = batch.payload();
     let mut records = DecompressedRecords::new(batch, compression, &mut decompressor, memory)?;
     let compression = if compression == Compression::Zstd { Compression::Gzip } else { compression };
-    let (checksum, head_size) = (format.lz4_checksum(), format.overhead());
+    let checksum = format.lz4_checksum();
+    let head_size = format.overhead();
     let mut output = Output::new(compression, checksum, head_size, payload.len(), memory)?;
     // The messages that are not compressed yet.
     let mut messages = Vec::new();

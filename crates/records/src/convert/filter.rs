@@ -96,7 +96,9 @@ impl BatchFilter {
         record_bytes_max: usize,
         each: &mut EachSized<'_>,
     ) -> Result<(), ConvertError> {
-        let (header, base, memory) = (batch.header(), Base::of(batch.header()), Memory::new(self.memory_max));
+        let header = batch.header();
+        let base = Base::of(batch.header());
+        let memory = Memory::new(self.memory_max);
         let mut records =
             DecompressedRecords::new(batch, header.compression()?, &mut self.decompressor, &memory)?;
         // The first read chooses the decoder's window, which would otherwise take the memory of the record and its copy.
@@ -133,10 +135,13 @@ impl BatchFilter {
         needs_values: bool,
         each: &mut dyn FnMut(&Record<'_>),
     ) -> Result<(), ConvertError> {
-        let (header, memory) = (batch.header(), Memory::new(self.memory_max));
+        let header = batch.header();
+        let memory = Memory::new(self.memory_max);
         let mut records =
             DecompressedRecords::new(batch, header.compression()?, &mut self.decompressor, &memory)?;
-        let (base, mut index, mut last) = (Base::of(header), 0, -1);
+        let base = Base::of(header);
+        let mut index = 0;
+        let mut last = -1;
         while let Some((_, body)) =
             if needs_values { records.next_encoded()? } else { records.next_start()? }
         {
@@ -146,7 +151,8 @@ impl BatchFilter {
                     BatchError::Record { index, fault: RecordFault::OffsetDelta { offset_delta } }.into()
                 );
             }
-            (index, last) = (index + 1, offset_delta);
+            index += 1;
+            last = offset_delta;
             each(&base.record(body));
         }
         Ok(())
@@ -164,21 +170,24 @@ impl BatchFilter {
         kept: &[bool],
         horizon: Option<TimestampMs>,
     ) -> Result<Bytes, ConvertError> {
-        let (old, compression) = (batch.header(), batch.header().compression()?);
+        let old = batch.header();
+        let compression = batch.header().compression()?;
         let mut new = BatchHeader { record_count: 0, ..*old };
         if let Some(horizon) = horizon {
-            (new.base_timestamp, new.attributes) = (horizon, old.attributes | DELETE_HORIZON_FLAG);
+            new.base_timestamp = horizon;
+            new.attributes = old.attributes | DELETE_HORIZON_FLAG;
         }
         // Timestamps that count from the horizon are longer.
         let size = old.length + old.length / 8;
         let memory = Memory::new(self.memory_max.saturating_add(size));
         let mut output = Output::new(compression, Lz4Checksum::Standard, HEADER_SIZE, size, &memory)?;
         let mut records = DecompressedRecords::new(batch, compression, &mut self.decompressor, &memory)?;
-        let (mut newest, mut head) = (TimestampMs::NONE, Vec::new());
+        let mut newest = TimestampMs::NONE;
+        let mut head = Vec::new();
         for is_kept in kept {
             let Some((bytes, body)) = records.next_start()?.filter(|_| *is_kept) else { continue };
-            (new.record_count, newest) =
-                (new.record_count + 1, newest.max(body.timestamp(old.base_timestamp)));
+            new.record_count += 1;
+            newest = newest.max(body.timestamp(old.base_timestamp));
             if horizon.is_none() {
                 output.extend(bytes)?;
             } else {

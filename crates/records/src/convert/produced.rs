@@ -79,7 +79,8 @@ pub fn check_all_records(
     limits: &ProduceLimits,
     memory_max: usize,
 ) -> Result<Bytes, ConvertError> {
-    let (header, memory) = (check_produced(batch, limits)?.header, Memory::new(memory_max));
+    let header = check_produced(batch, limits)?.header;
+    let memory = Memory::new(memory_max);
     let max_timestamp = check_each(
         &RecordBatch::parse(batch.clone())?,
         header.compression()?,
@@ -109,10 +110,14 @@ pub fn read_produced(
     memory_max: usize,
     each: &mut dyn FnMut(&Record<'_>) -> ControlFlow<()>,
 ) -> Result<(), ConvertError> {
-    let (header, memory) = (check_produced(batch, limits)?.header, Memory::new(memory_max));
-    let (batch, mut decompressor) = (RecordBatch::parse(batch.clone())?, Decompressor::new());
+    let header = check_produced(batch, limits)?.header;
+    let memory = Memory::new(memory_max);
+    let batch = RecordBatch::parse(batch.clone())?;
+    let mut decompressor = Decompressor::new();
     let mut records = DecompressedRecords::new(&batch, header.compression()?, &mut decompressor, &memory)?;
-    let (base, limit, mut size) = (Base::of(&header), DECOMPRESSED_MAX.max(header.length), 0);
+    let base = Base::of(&header);
+    let limit = DECOMPRESSED_MAX.max(header.length);
+    let mut size = 0;
     while let Some((bytes, body)) = records.next_encoded()? {
         size += bytes.len();
         if size > limit {
@@ -164,7 +169,9 @@ fn check_each(
 ) -> Result<TimestampMs, ConvertError> {
     let mut decompressor = Decompressor::new();
     let mut records = DecompressedRecords::new(batch, compression, &mut decompressor, memory)?;
-    let (mut index, mut size, mut max_timestamp) = (0, 0, TimestampMs::NONE);
+    let mut index = 0;
+    let mut size = 0;
+    let mut max_timestamp = TimestampMs::NONE;
     let mut faults = Vec::new();
     while let Some((bytes, record)) = records.next_start()? {
         size += record_size(bytes);

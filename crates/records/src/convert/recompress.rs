@@ -33,7 +33,8 @@ pub fn recompress(
     batch.check_crc()?;
     let memory = Memory::new(memory_max);
     let mut decompressor = Decompressor::new();
-    let (checksum, records) = (Lz4Checksum::Standard, batch.payload());
+    let checksum = Lz4Checksum::Standard;
+    let records = batch.payload();
     let mut input = Input::compressed(&mut decompressor, old, checksum, records, &memory)?;
     let mut output = Output::new(level, checksum, HEADER_SIZE, records.len(), &memory)?;
     let mut records = loop {

@@ -55,7 +55,8 @@ impl Repacker {
     /// gap. Decompression and the new batches may each take `memory_max` bytes.
     #[must_use]
     pub fn new(size_max: usize, memory_max: usize, keeps_offsets: bool) -> Self {
-        let (header, next) = (BatchHeader::empty(Offset::ZERO, 1, LeaderEpoch::NONE), Offset::ZERO);
+        let header = BatchHeader::empty(Offset::ZERO, 1, LeaderEpoch::NONE);
+        let next = Offset::ZERO;
         let batches = NewBatches {
             size_max,
             memory_max,
@@ -75,12 +76,16 @@ impl Repacker {
     ///
     /// If the records cannot be read within the memory, or their offsets do not ascend within the batch.
     pub fn push(&mut self, batch: &RecordBatch, start: Offset) -> Result<(), ConvertError> {
-        let (header, memory) = (batch.header(), Memory::new(self.batches.memory_max));
-        let (base, compression) = (Base::of(header), header.compression()?);
+        let header = batch.header();
+        let memory = Memory::new(self.batches.memory_max);
+        let base = Base::of(header);
+        let compression = header.compression()?;
         let mut records = DecompressedRecords::new(batch, compression, &mut self.decompressor, &memory)?;
-        let (mut index, mut last) = (0, -1);
+        let mut index = 0;
+        let mut last = -1;
         while let Some((bytes, body)) = records.next_encoded()? {
-            let (offset_delta, record) = (body.offset_delta, base.record(body));
+            let offset_delta = body.offset_delta;
+            let record = base.record(body);
             let invalid = |fault| BatchError::Record { index, fault };
             if offset_delta <= last || offset_delta > header.last_offset_delta {
                 return Err(invalid(RecordFault::OffsetDelta { offset_delta }).into());
@@ -89,7 +94,8 @@ impl Repacker {
                 let content = content(bytes).ok_or(invalid(RecordFault::Layout))?;
                 self.batches.add(compression, record.offset, record.timestamp, content)?;
             }
-            (index, last) = (index + 1, offset_delta);
+            index += 1;
+            last = offset_delta;
         }
         Ok(())
     }
@@ -131,14 +137,16 @@ impl NewBatches {
             };
         }
         let Self { header, records, .. } = self;
-        let (index, delta) = (header.record_count, time.0.wrapping_sub(header.base_timestamp.0));
+        let index = header.record_count;
+        let delta = time.0.wrapping_sub(header.base_timestamp.0);
         let length = 1 + varint::size_of_i64(delta) + varint::size_of_i64(index.into()) + content.len();
         varint::write_i32(i32::try_from(length).map_err(|_| ConvertError::TooLarge)?, records);
         records.push(0);
         varint::write_i64(delta, records);
         varint::write_i32(index, records);
         records.extend_from_slice(content);
-        (header.last_offset_delta, header.record_count) = (index, index + 1);
+        header.last_offset_delta = index;
+        header.record_count = index + 1;
         header.max_timestamp = header.max_timestamp.max(time);
         self.next = offset.plus(1);
         Ok(())

@@ -35,10 +35,8 @@ fn copy(records: &[Stored]) -> RecordBatch {
             })
             .unwrap();
     }
-    let (batch, kept) = (
-        RecordBatch::parse(builder.build().unwrap()).unwrap(),
-        Vec::from_iter(records.iter().map(|it| it.2)),
-    );
+    let batch = RecordBatch::parse(builder.build().unwrap()).unwrap();
+    let kept = Vec::from_iter(records.iter().map(|it| it.2));
     let bytes = BatchFilter::new(1 << 20).retain(&batch, &kept, Some(TimestampMs(5))).unwrap();
     let header = header_of_copy(&BatchHeader::parse(&bytes).unwrap());
     RecordBatch::parse([&header.to_bytes(), &bytes[HEADER_SIZE..]].concat().into()).unwrap()
@@ -49,7 +47,8 @@ proptest! {
 
     #[test]
     fn repacked_batches_have_the_same_records(records in records(), start in 95..120_i64, size in 0..9000_usize, keeps_offsets: bool) {
-        let (batch, mut repacker) = (copy(&records), Repacker::new(size, 1 << 20, keeps_offsets));
+        let batch = copy(&records);
+        let mut repacker = Repacker::new(size, 1 << 20, keeps_offsets);
         check_copied(&batch).unwrap();
         repacker.push(&batch, Offset(start)).unwrap();
         let mut expected = (100..).zip(&records).filter(|(offset, it)| *offset >= start && it.2);

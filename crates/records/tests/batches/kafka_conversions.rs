@@ -119,7 +119,8 @@ fn kafka_reads_the_messages_that_batches_become() {
         record(3, None, Some(&long)),
     ];
     let now = TimestampMs(1_700_000_000_999);
-    let (mut written, mut expected) = (Vec::new(), Vec::new());
+    let mut written = Vec::new();
+    let mut expected = Vec::new();
     for codec in [Compression::None, CODECS[0], CODECS[1], CODECS[2], CODECS[3]] {
         for format in FORMATS {
             for from in [Offset(0), Offset(5002)] {
@@ -144,7 +145,8 @@ fn kafka_reads_the_messages_that_batches_become() {
                         };
                         let [key, value] = [&record.key, &record.value]
                             .map(|field| field.as_ref().map_or("none".to_owned(), |field| to_hex(field)));
-                        let (offset, timestamp) = (offset.to_string(), timestamp.to_string());
+                        let offset = offset.to_string();
+                        let timestamp = timestamp.to_string();
                         expected.push(vec![name.clone(), offset, kind.to_owned(), timestamp, key, value]);
                     }
                 }

@@ -43,7 +43,8 @@ fn they_are_checked_recompressed_compacted_and_searched() {
         let lz4 = recompress_produced(batch.bytes(), Compression::Lz4, &limits, MEMORY + (1 << 19)).unwrap();
         assert!(read(&RecordBatch::parse(lz4).unwrap()) == expected, "{codec}");
 
-        let (mut filter, mut keys) = (BatchFilter::new(MEMORY), Vec::new());
+        let mut filter = BatchFilter::new(MEMORY);
+        let mut keys = Vec::new();
         filter
             .for_each_key(&batch, &mut |it| keys.push((it.offset.0, it.key.unwrap()[0], it.has_value)))
             .unwrap();
@@ -67,7 +68,8 @@ fn damage_is_found_as_in_uncompressed_records() {
     let limits = ProduceLimits { key_required: true, ..ProduceLimits::default() };
     // These bytes hold all fields around the two large ones.
     let places = [61..120, 70_090..70_150, plain.len() - 50..plain.len()];
-    let (step, mut refused) = (sample_or_full(4, 1), 0);
+    let step = sample_or_full(4, 1);
+    let mut refused = 0;
     for (at, bit) in places.into_iter().flatten().flat_map(|at| [(at, 1), (at, 2), (at, 0x80)]).step_by(step)
     {
         let mut damaged = plain.clone();

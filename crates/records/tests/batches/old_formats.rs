@@ -109,7 +109,8 @@ fn wrapped(wrapper: &NewMessage<'_>, codec: Compression, messages: &[u8]) -> Vec
 
 #[test]
 fn what_is_no_message_set_is_refused_with_its_place() {
-    let (first, second) = (message(0, b"one").to_bytes(), message(1, b"two").to_bytes());
+    let first = message(0, b"one").to_bytes();
+    let second = message(1, b"two").to_bytes();
     let of_format_0 = NewMessage { magic: 0, ..message(1, b"two") }.to_bytes();
     let both = [&first[..], &second].concat();
     let gzip = |messages: &[u8]| wrapped(&message(1, b""), Compression::Gzip, messages);

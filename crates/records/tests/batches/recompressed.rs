@@ -71,7 +71,9 @@ proptest! {
 fn lines(count: i64) -> Vec<OwnedRecord> {
     let line = |at: i64| {
         let hash = (at as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let (user, page, millis) = (hash >> 50, hash >> 20 & 63, hash >> 10 & 1023);
+        let user = hash >> 50;
+        let page = hash >> 20 & 63;
+        let millis = hash >> 10 & 1023;
         let line =
             format!("10.0.{}.{} GET /shop/{page}?user={user} 200 {millis}ms Mozilla/5.0", page, user % 200);
         OwnedRecord { timestamp: 1000 + at, key: None, value: Some(line.into_bytes()), headers: vec![] }
@@ -112,7 +114,8 @@ fn compressed_records_are_checked_like_uncompressed_ones() {
         latest: TimestampMs(10),
         ..ProduceLimits::default()
     };
-    let (earliest, latest) = (limits.earliest, limits.latest);
+    let earliest = limits.earliest;
+    let latest = limits.latest;
     for (bad, fault) in [
         (record(10, None), RecordFault::NoKey),
         (record(4, Some(b"k")), RecordFault::Timestamp { timestamp: TimestampMs(4), earliest, latest }),

@@ -59,7 +59,8 @@ proptest! {
     #[test]
     fn a_walk_goes_on_where_it_was_left(records in records(any::<i64>())) {
         let batch = RecordBatch::parse(build(BatchBuilder::new(), &records)).unwrap();
-        let (mut walk, mut read) = (batch.records().unwrap(), Vec::new());
+        let mut walk = batch.records().unwrap();
+        let mut read = Vec::new();
         let mut mark = walk.mark();
         loop {
             let mut resumed = Records::resume(batch.header(), batch.payload(), mark).unwrap();

@@ -22,7 +22,8 @@ pub fn configure(config: &mut Config) -> Result<(), ConfigError> {
 }
 
 fn add_super_user(settings: &mut BrokerSettings) -> Result<(), SettingError> {
-    let (mut users, admin) = (settings.super_users.clone(), format!("User:{ADMIN}"));
+    let mut users = settings.super_users.clone();
+    let admin = format!("User:{ADMIN}");
     if !users.contains(&admin) {
         users.push(admin);
     }

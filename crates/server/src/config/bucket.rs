@@ -49,7 +49,8 @@ pub(super) fn set_backup_aside(layers: &mut [Layer]) {
 
 /// Refuses settings that contradict each other, and a URL that may have a secret.
 pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
-    let (bucket, is_cluster) = (&config.settings.bucket, cluster::database_url(&config.settings).is_some());
+    let bucket = &config.settings.bucket;
+    let is_cluster = cluster::database_url(&config.settings).is_some();
     let is_snapshot = config.settings.given(FROM_SNAPSHOT) == Some(&Value::Boolean(true));
     let (name, why) = if bucket.url.as_deref().is_some_and(may_have_secret) {
         (URL, NO_SECRET)

@@ -112,7 +112,8 @@ impl Reader<'_> {
         };
         let mut declared = Vec::with_capacity(topics.len());
         for (key, topic) in in_order(topics) {
-            let (name, place) = (key.get_ref(), self.place(key));
+            let name = key.get_ref();
+            let place = self.place(key);
             let DeValue::Table(topic) = topic.get_ref() else {
                 let fault = format!("a topic is declared as a table: [topics.{name}], then partitions = 6");
                 return Err(ConfigError::new(place, fault));
@@ -146,7 +147,8 @@ impl Reader<'_> {
             let DeValue::Table(table) = route.get_ref() else { return Err(misplaced()) };
             let mut values = Vec::new();
             for (key, value) in in_order(table) {
-                let (name, place) = (key.get_ref(), self.place(key));
+                let name = key.get_ref();
+                let place = self.place(key);
                 values.push((
                     name.to_string(),
                     Placed { value: single(name, value.get_ref(), &place)?, place },

@@ -71,7 +71,9 @@ impl File<'_> {
         self.listen(&listeners, &mut layer)?;
         self.advertise(&listeners, &mut layer)?;
         let known: HashSet<&str> = KAFKA_NAMES.lines().collect();
-        let (mut meaningless, mut unknown, mut data) = (Vec::new(), Vec::new(), Vec::new());
+        let mut meaningless = Vec::new();
+        let mut unknown = Vec::new();
+        let mut data = Vec::new();
         for property in properties {
             let Property { name, value, .. } = property;
             match name.as_str() {
@@ -137,7 +139,8 @@ impl File<'_> {
         properties: impl Iterator<Item = &'a Property>,
     ) -> Result<(), ConfigError> {
         for property in properties {
-            let (name, value) = (property.name.as_str(), property.value.trim());
+            let name = property.name.as_str();
+            let value = property.value.trim();
             let (listener, own) = of_listener(name).unwrap_or(("", name));
             let advice = match own {
                 // Otherwise the notes would list the lines of a key as unknown settings.

@@ -223,7 +223,8 @@ mod tests {
     #[test]
     fn listeners_have_the_protocol_that_they_are_named_after_or_mapped_to() {
         let map = "INTERNAL:PLAINTEXT, external:SASL_SSL,SSL:SASL_SSL";
-        let (tls, sasl) = (true, true);
+        let tls = true;
+        let sasl = true;
         for (name, expected) in [
             ("PLAINTEXT", Some(Protocol { tls: false, sasl: false })),
             ("sasl_plaintext", Some(Protocol { tls: false, sasl })),

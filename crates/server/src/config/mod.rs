@@ -387,7 +387,8 @@ impl Sources {
 /// free ones and HTTP is off, unless the flags or the file say otherwise.
 pub fn load_embedded(flags: &Flags) -> Result<Config, ConfigError> {
     let file = flags.config.as_deref().map(|path| read(path, &Machine)).transpose()?;
-    let (mut layered, mut defaults) = (Layered::parse(flags, Vec::new(), file)?, Layer::default());
+    let mut layered = Layered::parse(flags, Vec::new(), file)?;
+    let mut defaults = Layer::default();
     defaults.give("listen", "127.0.0.1:0".into(), Place::Flag("--listen"))?;
     defaults.give("http.listen", "off".into(), Place::Flag("--set"))?;
     layered.layers.insert(0, defaults);
@@ -464,9 +465,11 @@ impl Layered {
         let mut settings = BrokerSettings::default();
         let mut places = BTreeMap::new();
         let mut data = PathBuf::from(DEFAULT_DATA);
-        let (mut listen, mut advertise) = (Vec::new(), None);
-        let (mut topics, mut notes, mut overrides) =
-            (Vec::new(), Vec::new(), BTreeMap::<_, Vec<Override>>::new());
+        let mut listen = Vec::new();
+        let mut advertise = None;
+        let mut topics = Vec::new();
+        let mut notes = Vec::new();
+        let mut overrides = BTreeMap::<_, Vec<Override>>::new();
         let mut routes = Vec::new();
         for layer in self.layers {
             for (name, Placed { value, place }) in layer.settings {

@@ -76,7 +76,9 @@ fn leave_out_places(file: &mut Layer) {
         file.notes
             .push("a temporary broker does not use the data and the addresses that the file names".into());
     }
-    (file.data, file.advertise, file.listen) = (None, None, Vec::new());
+    file.data = None;
+    file.advertise = None;
+    file.listen = Vec::new();
     for (_, given) in file.settings.iter_mut().filter(|(name, it)| *name == mqtt::LISTEN && it.value != "off")
     {
         given.value = FREE_PORT.into();

@@ -777,7 +777,8 @@ fn a_reference_to_a_config_provider_is_named_in_warnings_and_errors() {
     let read = |file: &str, variables: &[(&str, &str)]| {
         load(&args, &Fake { file: Some(file.into()), ..Fake::with_variables(variables) })
     };
-    let (file, variable) = ("ssl.key.password=${file:secrets:key}", "OTTLA_SET_SSL_KEY_PASSWORD");
+    let file = "ssl.key.password=${file:secrets:key}";
+    let variable = "OTTLA_SET_SSL_KEY_PASSWORD";
     let warning = format!(
         "a.properties:1: ssl.key.password: Ottla has no config providers, so it does not replace ${{...}} in this value. \
          Write the value itself, or remove the line and set the variable {variable}"

@@ -107,7 +107,8 @@ impl QueueStore for OldStore {
 async fn an_old_queue_store_serves_old_and_new_callers() {
     let server = start().await;
     server.broker().stop_forwarding().await;
-    let (store, due) = (OldStore(server.broker().clone()), TimestampMs(7));
+    let store = OldStore(server.broker().clone());
+    let due = TimestampMs(7);
     let lane = Lane { topic: "t".into(), partition: 2, has_dead_letters: false, source: "s".into() };
     let record = Forward { due, batch: "b".into() };
     store.change_queues(vec![QueueChange::Add(lane.clone(), vec![record.clone(); 2001])]).await.unwrap();

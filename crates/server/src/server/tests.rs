@@ -71,7 +71,8 @@ async fn no_part_of_the_broker_outlives_a_shutdown() {
 
 #[test]
 fn errors_name_their_cause() {
-    let (dir, taken) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let _running = start(dir.path());
     let builder = || Server::builder().data(dir.path());
     for (builder, cause) in [
@@ -87,7 +88,8 @@ fn errors_name_their_cause() {
 
 #[test]
 fn a_start_that_is_given_up_releases_its_directory() {
-    let (dir, mut context) = (tempfile::tempdir().unwrap(), Context::from_waker(Waker::noop()));
+    let dir = tempfile::tempdir().unwrap();
+    let mut context = Context::from_waker(Waker::noop());
     for wait_ms in [0, 5, 300] {
         let mut starting = Box::pin(Server::builder().data(dir.path()).start());
         let _ = starting.as_mut().poll(&mut context);
@@ -99,7 +101,8 @@ fn a_start_that_is_given_up_releases_its_directory() {
 #[test]
 fn a_server_starts_within_50_ms() {
     let start_time = |_| {
-        let (dir, clock) = (tempfile::tempdir().unwrap(), SystemClock::new());
+        let dir = tempfile::tempdir().unwrap();
+        let clock = SystemClock::new();
         let server = start(dir.path());
         TcpStream::connect(server.address()).unwrap();
         clock.monotonic()
@@ -141,7 +144,8 @@ fn repeated_starts_leave_nothing_behind() {
                 action.sa_sigaction
             }
         };
-        let (threads, handlers) = (count("/proc/self/task"), (status("SigCgt"), bus_handler()));
+        let threads = count("/proc/self/task");
+        let handlers = (status("SigCgt"), bus_handler());
         // Libraries keep a little after their first use, such as Tokio's pipe for signals.
         (0..5).for_each(|_| round());
         let files = || {
@@ -149,7 +153,8 @@ fn repeated_starts_leave_nothing_behind() {
                 fs::read_dir("/proc/self/fd").unwrap().filter_map(|it| fs::read_link(it.ok()?.path()).ok());
             Vec::from_iter(links)
         };
-        let (open, bytes) = (files(), ottla_simulator::heap_bytes());
+        let open = files();
+        let bytes = ottla_simulator::heap_bytes();
         for _ in 0..ottla_sweep::sample_or_full(5, 100) {
             round();
             assert_eq!(files(), open);

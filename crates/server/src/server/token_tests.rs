@@ -18,8 +18,8 @@ use crate::tokens::{ADDRESS, issuer::Issuer};
 
 /// Returns the whole response.
 fn call(server: &Server, token: &str, request: &str, body: &str) -> String {
-    let (mut stream, mut response) =
-        (TcpStream::connect(server.http_address().unwrap()).unwrap(), String::new());
+    let mut stream = TcpStream::connect(server.http_address().unwrap()).unwrap();
+    let mut response = String::new();
     stream.set_read_timeout(Some(Duration::from_secs(120))).unwrap();
     let request = format!(
         "{request} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\nauthorization: bearer {token}\r\n\
@@ -33,7 +33,8 @@ fn call(server: &Server, token: &str, request: &str, body: &str) -> String {
 
 #[test]
 fn a_token_does_not_replace_the_certificate_that_its_listener_requires() {
-    let (issuer, authority) = (Issuer::new("a"), Authority::new());
+    let issuer = Issuer::new("a");
+    let authority = Authority::new();
     let token = issuer.token(&json!({"sub": "ann", "iat": 1, "exp": 1e12}));
     for (setting, expected) in
         [("listener.name.sasl_ssl.ssl.client.auth", "www-authenticate: Basic"), ("ssl.client.auth", "200 OK")]
@@ -82,10 +83,12 @@ fn http_and_the_registry_accept_the_tokens_of_each_listener() {
     let token = |issuer: &Issuer, user: &str, expiry: f64| {
         issuer.token(&json!({"sub": user, "iat": 1, "exp": expiry}))
     };
-    let (admin, guest) = (token(&one, "admin", 1e300), token(&other, "guest", 1e12));
+    let admin = token(&one, "admin", 1e300);
+    let guest = token(&other, "guest", 1e12);
     let create = ("POST /api/v1/topics", r#"{"name": "t"}"#);
     let register = ("POST /registry/subjects/t-value/versions", r#"{"schema": "\"int\""}"#);
-    let (topics, subjects) = (("GET /api/v1/topics", ""), ("GET /registry/subjects", ""));
+    let topics = ("GET /api/v1/topics", "");
+    let subjects = ("GET /registry/subjects", "");
     for (token, (request, body), status, part) in [
         (&guest, create, "403", ""),
         (&guest, register, "403", ""),
@@ -257,7 +260,8 @@ fn a_mapped_certificate_is_a_super_user_only_with_a_prefix_or_shared_names() {
 
 #[test]
 fn missing_keys_do_not_look_like_an_invalid_token() {
-    let (dir, issuer) = (tempfile::tempdir().unwrap(), Issuer::new("new"));
+    let dir = tempfile::tempdir().unwrap();
+    let issuer = Issuer::new("new");
     let keys = dir.path().join("keys");
     fs::write(&keys, Issuer::new("old").document()).unwrap();
     let builder = Server::builder()

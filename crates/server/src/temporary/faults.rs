@@ -91,7 +91,8 @@ impl Faults {
 
     /// Begins a rebalance of a group. Its members learn that from their next heartbeats.
     pub async fn rebalance(&self, group: &str) -> Result<(), FaultError> {
-        let (site, group) = (self.site()?, group.to_owned());
+        let site = self.site()?;
+        let group = group.to_owned();
         let rebalancing = async move {
             let members = site.members.lock().await;
             let servers = Vec::from_iter(members.iter().filter_map(Member::running));
@@ -130,7 +131,8 @@ impl Faults {
     }
 
     async fn change(&self, id: i32, change: Change) -> Result<(), FaultError> {
-        let (site, rules) = (self.site()?, self.rules()?.clone());
+        let site = self.site()?;
+        let rules = self.rules()?.clone();
         let changing = async move {
             let mut members = site.members.lock().await;
             let ids = Vec::from_iter(members.iter().map(|member| member.id));
@@ -194,7 +196,8 @@ impl Faults {
 fn led_partitions(id: i32, members: &[Member]) -> Vec<([u8; 16], i32)> {
     let mut partitions = Vec::new();
     for server in members.iter().filter_map(Member::running) {
-        let (topics, view) = (server.broker().topics(), server.broker().ownership().view());
+        let topics = server.broker().topics();
+        let view = server.broker().ownership().view();
         for topic in topics.all().filter(|topic| !topic.is_internal) {
             for (index, log) in (0..).zip(&topic.partitions) {
                 if view.leader(Shard::of_log(log.id())).node == Some(id) {

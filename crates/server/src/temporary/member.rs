@@ -54,7 +54,8 @@ impl Member {
         let host = site.cluster.as_ref().map(SimCluster::host);
         let server = Server::start(config, Parts { host: host.clone(), ..Parts::default() }).await?;
         server.broker().storage().simulate_full_disk(site.is_disk_full.load(Ordering::SeqCst));
-        let (failed, has_failed) = (server.failure(), site.has_failed.clone());
+        let failed = server.failure();
+        let has_failed = site.has_failed.clone();
         let watcher = tokio::spawn(async move {
             failed.await;
             has_failed.send_replace(true);

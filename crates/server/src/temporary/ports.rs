@@ -54,7 +54,8 @@ impl Ports {
 
     /// Relays to a server that [listens behind](Self::move_behind). Returns the first addresses for Kafka and MQTT.
     pub(super) fn open(&mut self, server: &Server) -> Result<(SocketAddr, Option<SocketAddr>), Error> {
-        let (broker, behind) = (server.broker().clone(), server.description());
+        let broker = server.broker().clone();
+        let behind = server.description();
         let kafka = KafkaBroker {
             id: broker.settings().node_id,
             rules: self.rules.clone(),

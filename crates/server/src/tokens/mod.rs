@@ -416,7 +416,8 @@ mod tests {
     #[test]
     #[expect(clippy::disallowed_methods, reason = "a limit for the test")]
     fn a_start_does_not_wait_for_a_silent_server() {
-        let (silent, timeout) = (TcpListener::bind("127.0.0.1:0").unwrap(), Duration::from_secs(60));
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        let timeout = Duration::from_secs(60);
         let client = HttpClient::new(Vec::new(), timeout, 1);
         let source = Source::Https(format!("https://{}/keys", silent.local_addr().unwrap()), client);
         let begun = Instant::now();

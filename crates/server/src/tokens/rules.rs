@@ -94,7 +94,9 @@ fn verify(token: &str, keys: &Keys) -> Result<Map<String, Value>, Refusal> {
     }
     let mut validation = Validation::new(header.alg);
     // These would read the clock of the machine. This module checks all claims itself.
-    (validation.validate_exp, validation.validate_nbf, validation.validate_aud) = (false, false, false);
+    validation.validate_exp = false;
+    validation.validate_nbf = false;
+    validation.validate_aud = false;
     validation.required_spec_claims.clear();
     fitting.find_map(|key| Some(decode(token, key, &validation).ok()?.claims)).ok_or(Refusal::Signature)
 }
@@ -103,7 +105,8 @@ fn verify(token: &str, keys: &Keys) -> Result<Map<String, Value>, Refusal> {
 fn lifetime(claims: &Map<String, Value>, skew: Duration, now_ms: i64) -> Result<Duration, Refusal> {
     let expires = seconds(claims, "exp")?.ok_or(Refusal::Claim("exp"))?;
     let issued = seconds(claims, "iat")?.ok_or(Refusal::Claim("iat"))?;
-    let (now, skew) = (now_ms as f64 / 1000.0, skew.as_secs_f64());
+    let now = now_ms as f64 / 1000.0;
+    let skew = skew.as_secs_f64();
     if expires < issued {
         return Err(Refusal::Claim("exp"));
     }
@@ -217,8 +220,8 @@ mod tests {
 
     #[test]
     fn a_token_does_not_name_the_owner_of_a_certificate() {
-        let (mixed, device) =
-            (Rules { has_certificates: true, ..rules() }, json!({"sub": "CN=device-7,O=shop"}));
+        let mixed = Rules { has_certificates: true, ..rules() };
+        let device = json!({"sub": "CN=device-7,O=shop"});
         assert_eq!(changed(&mixed, &device), Err(Refusal::Subject));
         assert_eq!(changed(&mixed, &json!({"sub": "YWI="})).unwrap().name, "YWI=");
         for rules in [rules(), Rules { user_prefix: Some(String::new()), ..mixed }] {
@@ -228,7 +231,8 @@ mod tests {
 
     #[test]
     fn only_the_issuer_can_sign() {
-        let (issuer, other) = (Issuer::new("k1"), Issuer::new("k2"));
+        let issuer = Issuer::new("k1");
+        let other = Issuer::new("k2");
         let keys = Keys::parse(issuer.document().as_bytes()).unwrap();
         let check = |token: &str| check(token, &keys, &rules(), NOW * 1000).map(|user| user.name);
         let token = issuer.token(&claims());

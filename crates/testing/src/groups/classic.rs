@@ -134,7 +134,8 @@ impl ClassicGroup {
         reply: Reply<SyncGroupResponse>,
         now: Instant,
     ) -> Result<(), ErrorCode> {
-        let (id, instance) = (&request.member_id, request.group_instance_id.as_ref());
+        let id = &request.member_id;
+        let instance = request.group_instance_id.as_ref();
         self.heartbeat(id, instance, request.generation_id, now)?;
         require(
             request.protocol_name.is_none_or(|name| name == self.protocol),
@@ -236,7 +237,8 @@ impl ClassicGroup {
         };
         let mut names = leader.request.protocols.iter().map(|it| &it.name);
         let common = names.find(|name| self.members.values().all(|it| it.metadata(name).is_some()));
-        (self.leader, self.protocol) = (id.clone(), common.cloned().unwrap_or_default());
+        self.leader = id.clone();
+        self.protocol = common.cloned().unwrap_or_default();
         self.generation = self.generation.wrapping_add(1);
         self.phase = Phase::Syncing(now + self.rebalance_timeout());
         let responses: Vec<_> = self.members.keys().map(|id| self.joined(id)).collect();

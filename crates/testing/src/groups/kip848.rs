@@ -91,7 +91,8 @@ impl ConsumerGroup {
         };
         let member = self.member(&id)?;
         if epoch < 0 {
-            (member.epoch, member.revoking) = (AWAY, None);
+            member.epoch = AWAY;
+            member.revoking = None;
             if epoch != AWAY {
                 self.remove(&id);
             }
@@ -107,7 +108,8 @@ impl ConsumerGroup {
 
         let is_full =
             owned.is_some() && request.subscribed_topic_names.is_some() && request.rebalance_timeout_ms >= 0;
-        (member.seen_at, member.session_timeout) = (Some(now), timing.session_timeout);
+        member.seen_at = Some(now);
+        member.session_timeout = timing.session_timeout;
         member.revoking.take_if(|(revoking, _)| owned.is_some_and(|it| it.is_disjoint(revoking)));
         if let Some(names) = request.subscribed_topic_names {
             member.topics = names;
@@ -182,7 +184,8 @@ impl ConsumerGroup {
         if subscriptions == self.planned_for {
             return;
         }
-        (self.epoch, self.planned_for) = (self.epoch.wrapping_add(1), subscriptions);
+        self.epoch = self.epoch.wrapping_add(1);
+        self.planned_for = subscriptions;
         let mut members: Vec<_> =
             self.members.values_mut().map(|it| (std::mem::take(&mut it.target), it)).collect();
         for (name, &(topic, count)) in topics {
@@ -212,7 +215,8 @@ impl ConsumerGroup {
             .members
             .values()
             .flat_map(|it| it.assigned.iter().chain(it.revoking.iter().flat_map(|it| &it.0)));
-        let (held, epoch): (Partitions, _) = (held.copied().collect(), self.epoch);
+        let held: Partitions = held.copied().collect();
+        let epoch = self.epoch;
         let member = self.member(id)?;
         if member.revoking.is_some() {
             return Ok(member);
@@ -220,7 +224,8 @@ impl ConsumerGroup {
         if member.assigned.is_subset(&member.target) {
             member.assigned.extend(member.target.difference(&held));
             if member.epoch != epoch {
-                (member.previous_epoch, member.epoch) = (member.epoch, epoch);
+                member.previous_epoch = member.epoch;
+                member.epoch = epoch;
             }
         } else {
             member.revoking = Some((&member.assigned - &member.target, now + member.rebalance_timeout));

@@ -19,7 +19,8 @@ pub(super) fn handle(
         check(&request, call.version)?;
         let topics =
             state.topics.iter().map(|(name, it)| (name.as_str().into(), (it.id, it.partitions.len() as i32)));
-        let (topics, timing) = (topics.collect(), state.settings.group_timing);
+        let topics = topics.collect();
+        let timing = state.settings.group_timing;
         let group = state.coordinated(call.node, &request.group_id)?;
         require(group.classic.is_empty(), ErrorCode::GROUP_ID_NOT_FOUND)?;
         group.consumer.heartbeat(request, call.client_id.clone(), &topics, timing, Instant::now())

@@ -28,7 +28,8 @@ pub(super) fn handle(
     }
     let broker = |node: &Node| {
         let (host, port) = node.endpoint();
-        let (broker_id, is_fenced) = (node.id, node.fenced);
+        let broker_id = node.id;
+        let is_fenced = node.fenced;
         DescribeClusterBroker { broker_id, host, port, is_fenced, ..DescribeClusterBroker::default() }
     };
     let told = state.nodes.iter().filter(|node| !node.fenced || request.include_fenced_brokers);

@@ -73,8 +73,8 @@ fn look(state: &ClusterState, call: &Call, resource: Resource<'_>) -> Vec<Descri
         Resource::Topic(name) => {
             let given = &state.topics[name].configs;
             let describe = |setting: &Setting| {
-                let (value, source) =
-                    (settings::value(given, setting.name), settings::source(given, setting.name));
+                let value = settings::value(given, setting.name);
+                let source = settings::source(given, setting.name);
                 described(setting.name, setting.kind, &[(value, source)])
             };
             settings.map(describe).collect()

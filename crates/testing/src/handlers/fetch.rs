@@ -191,7 +191,8 @@ fn read_one(
             return failed(from, ErrorCode::OFFSET_OUT_OF_RANGE);
         };
         if end.epoch < from.last_fetched_epoch || end.end_offset < from.fetch_offset {
-            let (epoch, end_offset) = (end.epoch, end.end_offset);
+            let epoch = end.epoch;
+            let end_offset = end.end_offset;
             data.diverging_epoch = EpochEndOffset { epoch, end_offset, ..EpochEndOffset::default() };
             return Got { data, said: Said { exception: true, ..said }, bytes: 0, leader: None };
         }
@@ -231,7 +232,8 @@ fn named_leader(state: &ClusterState, call: &Call, topic: &str, mut got: Got) ->
     let partition = state.partition(topic, got.data.partition_index);
     let named = partition.filter(|_| call.version >= LEADER_FROM && not_here(got.data.error_code));
     if let Some(partition) = named {
-        let (leader_id, leader_epoch) = (partition.leader.unwrap_or(-1), partition.leader_epoch);
+        let leader_id = partition.leader.unwrap_or(-1);
+        let leader_epoch = partition.leader_epoch;
         got.data.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch, ..LeaderIdAndEpoch::default() };
         got.leader = partition.leader;
     }

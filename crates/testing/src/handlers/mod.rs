@@ -150,7 +150,8 @@ fn meet<T, E: From<Refusal>>(fault: Option<&Fault>, act: impl FnOnce() -> Result
 /// Processes a frame, which is given without its length field.
 pub(crate) async fn answer(shared: &SharedCluster, node: i32, frame: Bytes) -> Answer {
     let Ok(frame) = RequestFrame::decode(&frame) else { return Answer::Close };
-    let (api, version) = (frame.header.api_key, frame.header.api_version);
+    let api = frame.header.api_key;
+    let version = frame.header.api_version;
     let Some(kafka) = shared.state.lock().node(node).map(|node| node.version) else { return Answer::Close };
     if !kafka.served(api).is_some_and(|served| served.contains(&version)) {
         return match api {
@@ -264,7 +265,8 @@ fn admit(
     let asked = if state.hooks.is_empty() { Vec::new() } else { asked(state) };
     let hit = state.hooks.hit(api, node, &asked);
     let fault = hit.as_ref().and_then(Fault::of);
-    let (version, correlation_id) = (frame.header.api_version, frame.header.correlation_id);
+    let version = frame.header.api_version;
+    let correlation_id = frame.header.correlation_id;
     let client_id = frame.header.client_id.clone().unwrap_or_default();
     let throttle = hit.as_ref().and_then(|hit| match hit.action {
         Action::Throttle(time) => Some(time),

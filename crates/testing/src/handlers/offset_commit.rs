@@ -41,7 +41,8 @@ pub(super) fn handle(
         )?;
         let metadata = partition.committed_metadata.as_deref().unwrap_or("");
         require(metadata.len() <= METADATA_BYTES_MAX, ErrorCode::OFFSET_METADATA_TOO_LARGE)?;
-        let (offset, leader_epoch) = (partition.committed_offset, partition.committed_leader_epoch);
+        let offset = partition.committed_offset;
+        let leader_epoch = partition.committed_leader_epoch;
         group.offsets.insert(id, Committed { offset, leader_epoch, metadata: metadata.into() });
         Ok(())
     };

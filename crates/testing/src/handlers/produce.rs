@@ -73,7 +73,8 @@ struct Written<'a> {
 
 fn written(response: &mut ProduceResponse) -> Vec<Written<'_>> {
     let all = response.responses.iter_mut().flat_map(|it| {
-        let (topic, topic_id) = (&*it.name, it.topic_id);
+        let topic = &*it.name;
+        let topic_id = it.topic_id;
         it.partition_responses.iter_mut().map(move |response| Written { topic, topic_id, response })
     });
     all.filter(|it| it.response.error_code.is_none()).collect()
@@ -134,14 +135,16 @@ fn handle(state: &mut ClusterState, call: &Call, request: ProduceRequest) -> Don
             if let (true, Some(partition)) =
                 (call.version >= LEADER_FROM && not_here(response.error_code), partition)
             {
-                let (leader_id, leader_epoch) = (partition.leader.unwrap_or(-1), partition.leader_epoch);
+                let leader_id = partition.leader.unwrap_or(-1);
+                let leader_epoch = partition.leader_epoch;
                 response.current_leader =
                     LeaderIdAndEpoch { leader_id, leader_epoch, ..LeaderIdAndEpoch::default() };
                 leaders.extend(partition.leader);
             }
             partition_responses.push(response);
         }
-        let (name, topic_id) = (data.name, data.topic_id);
+        let name = data.name;
+        let topic_id = data.topic_id;
         responses.push(TopicProduceResponse {
             name,
             topic_id,

@@ -115,7 +115,8 @@ pub(super) fn commit_offsets(
         let transaction =
             state.transaction(&request.transactional_id, (request.producer_id, request.producer_epoch))?;
         let pending = transaction.offsets.get_mut(&*request.group_id).ok_or(ErrorCode::INVALID_TXN_STATE)?;
-        let (offset, leader_epoch) = (partition.committed_offset, partition.committed_leader_epoch);
+        let offset = partition.committed_offset;
+        let leader_epoch = partition.committed_leader_epoch;
         let metadata = partition.committed_metadata.as_deref().unwrap_or("").into();
         pending.insert(id, Committed { offset, leader_epoch, metadata });
         Ok(())

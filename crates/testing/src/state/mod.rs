@@ -159,9 +159,12 @@ impl SharedCluster {
 
 impl ClusterState {
     pub(crate) fn new(cluster_id: String, nodes: Vec<Node>, settings: Settings) -> Self {
-        let (topics, hooks, default_configs) = (BTreeMap::new(), Hooks::default(), Given::new());
+        let topics = BTreeMap::new();
+        let hooks = Hooks::default();
+        let default_configs = Given::new();
         // Start with unusual ids, so that mistakes are easier to notice.
-        let (next_topic, next_producer_id) = (1, 1000);
+        let next_topic = 1;
+        let next_producer_id = 1000;
         Self {
             cluster_id,
             nodes,
@@ -180,8 +183,10 @@ impl ClusterState {
     pub(crate) fn replace(&mut self, cluster_id: String) {
         let new = Self::new(cluster_id, mem::take(&mut self.nodes), self.settings.clone());
         let Self { topics, hooks, default_configs, next_topic, .. } = mem::replace(self, new);
-        (self.topics, self.hooks, self.default_configs, self.next_topic) =
-            (topics, hooks, default_configs, next_topic);
+        self.topics = topics;
+        self.hooks = hooks;
+        self.default_configs = default_configs;
+        self.next_topic = next_topic;
         self.nodes.iter_mut().for_each(|node| node.fenced = false);
         for name in self.topics.keys().cloned().collect::<Vec<_>>() {
             self.recreate(&name);
@@ -302,7 +307,8 @@ impl ClusterState {
     ) -> Result<Vec<Partition>, Refusal> {
         let unknown = || Refusal::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "there is no such topic");
         let partitions = &self.topics.get(name).ok_or_else(unknown)?.partitions;
-        let (there, factor) = (partitions.len(), partitions[0].replicas.len());
+        let there = partitions.len();
+        let factor = partitions[0].replicas.len();
         let Some(count) = usize::try_from(count).ok().filter(|count| *count > there) else {
             let why = format!("topic '{name}' already has {there} partitions, so {count} is not an increase");
             return Err(Refusal::new(ErrorCode::INVALID_PARTITIONS, why));

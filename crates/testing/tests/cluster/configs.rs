@@ -112,8 +112,9 @@ fn settings_are_described() {
         assert_eq!(topic, expected.map(|(name, value, source)| (name.into(), Some(value.into()), source)));
         assert_eq!(results[0].configs[0].synonyms.len(), 1);
         let errors: Vec<_> = results.iter().map(|result| result.error_code).collect();
-        let (none, unknown, invalid) =
-            (ErrorCode::NONE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::INVALID_REQUEST);
+        let none = ErrorCode::NONE;
+        let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+        let invalid = ErrorCode::INVALID_REQUEST;
         assert_eq!(errors, [none, unknown, none, invalid, invalid], "version {version}");
         assert!(results[2].configs.iter().any(|config| &*config.name == "num.partitions"));
     }
@@ -213,7 +214,8 @@ fn settings_are_changed_one_by_one() {
 #[test]
 fn brokers_have_settings_of_their_own_and_shared_ones() {
     let cluster = Cluster::builder().nodes(2).start();
-    let (mut first, mut second) = (Client::to(&cluster, 1), Client::to(&cluster, 2));
+    let mut first = Client::to(&cluster, 1);
+    let mut second = Client::to(&cluster, 2);
     let threads = "num.io.threads";
     let some = |value: &str| Some(value.to_owned());
     let set = |name, value| changing(BROKER, name, &[(threads, SET, Some(value))]);
@@ -249,7 +251,8 @@ fn brokers_have_settings_of_their_own_and_shared_ones() {
 fn alterations_fail_on_command() {
     let cluster = Cluster::builder().version(KafkaVersion::V2_4).topic("t", 1).topic("u", 1).start();
     let mut client = Client::to(&cluster, 1);
-    let (set, api) = ([("retention.ms", SET, Some("1"))], ApiKey::INCREMENTAL_ALTER_CONFIGS);
+    let set = [("retention.ms", SET, Some("1"))];
+    let api = ApiKey::INCREMENTAL_ALTER_CONFIGS;
     let of_t =
         cluster.on_request(Filter::api(api).topic("t"), Action::FailAfter(ErrorCode::REQUEST_TIMED_OUT));
     let resources = vec![changing(TOPIC, "t", &set), changing(TOPIC, "u", &set), changing(BROKER, "1", &[])];

@@ -32,7 +32,8 @@ fn broker() -> Broker {
 #[test]
 fn a_killed_node_resets_and_refuses_until_it_is_revived() {
     let cluster = Cluster::builder().nodes(3).topic("t", 3).start();
-    let (mut to_dead, mut to_live) = (Client::to(&cluster, 2), Client::to(&cluster, 1));
+    let mut to_dead = Client::to(&cluster, 2);
+    let mut to_live = Client::to(&cluster, 1);
     to_dead.call(9, &produce("t", 1, batch(&["before"])));
     cluster.kill(2);
     assert_eq!(to_dead.end(), Some(std::io::ErrorKind::ConnectionReset));
@@ -103,7 +104,8 @@ fn logs_and_leader_epochs_go_back() {
     let read = |offset, current_leader_epoch, last_fetched_epoch| {
         let mut request = fetch("t", offset);
         let from = &mut request.topics[0].partitions[0];
-        (from.current_leader_epoch, from.last_fetched_epoch) = (current_leader_epoch, last_fetched_epoch);
+        from.current_leader_epoch = current_leader_epoch;
+        from.last_fetched_epoch = last_fetched_epoch;
         let data = fetched(&Client::to(&cluster, 2).call(12, &request)).clone();
         (data.error_code, data.diverging_epoch.end_offset)
     };
@@ -128,7 +130,8 @@ fn logs_and_leader_epochs_go_back() {
 fn a_replaced_cluster_has_new_ids_but_repeats_producer_ids() {
     let cluster = Cluster::builder().nodes(2).topic("t", 2).start();
     let producer_id = || Client::to(&cluster, 1).call(4, &InitProducerIdRequest::default()).producer_id;
-    let (before, first_id) = (metadata(&cluster, 1, "t"), producer_id());
+    let before = metadata(&cluster, 1, "t");
+    let first_id = producer_id();
     let mut old = Client::to(&cluster, 1);
     old.call(9, &produce("t", 0, produced(first_id, 0, 0, &["old"])));
     cluster.kill(2);
@@ -205,7 +208,8 @@ fn injected_errors_only_affect_the_matching_partitions() {
     let request = produce_all("t", &[0, 1, 2], batch(&["v"]));
     let done = (ErrorCode::NONE, 0);
     assert_eq!(produced_at(&client.call(9, &request)), [done, failed, done]);
-    let (again, first) = ((ErrorCode::NONE, 1), (ErrorCode::NONE, 0));
+    let again = (ErrorCode::NONE, 1);
+    let first = (ErrorCode::NONE, 0);
     assert_eq!(
         produced_at(&client.call(9, &request)),
         [again, first, again],
@@ -384,7 +388,8 @@ fn connections_and_requests_are_counted() {
     client.call(9, &produce("t", 1, batch(&["v"])));
     client.call(9, &fetch("t", 0));
     Client::to(&cluster, 1).call(0, &ApiVersionsRequest::default());
-    let (all, second) = (cluster.counts(), cluster.node_counts(2));
+    let all = cluster.counts();
+    let second = cluster.node_counts(2);
     assert_eq!((all.requests_of(ApiKey::PRODUCE), second.requests_of(ApiKey::PRODUCE)), (2, 2));
     assert_eq!((all.requests_of(ApiKey::API_VERSIONS), second.requests_of(ApiKey::API_VERSIONS)), (1, 0));
     assert_eq!((all.connections_opened, second.connections_opened, second.connections_open), (2, 1, 1));
@@ -448,7 +453,8 @@ fn tests_can_wait_for_records() {
 #[test]
 fn a_dropped_cluster_ends() {
     let broker = broker();
-    let (address, mut client) = (broker.address(1), Client::to(&broker, 1));
+    let address = broker.address(1);
+    let mut client = Client::to(&broker, 1);
     client.call(0, &ApiVersionsRequest::default());
     drop(broker);
     assert!(client.end().is_none_or(|error| error == std::io::ErrorKind::ConnectionReset));

@@ -155,7 +155,8 @@ fn fetch_sessions_only_return_changes() {
     let mut client = Client::to(&broker, 1);
     let mut request = fetch("t", 3);
     request.topics.extend(fetch("other", 0).topics);
-    (request.session_epoch, request.min_bytes) = (0, 0);
+    request.session_epoch = 0;
+    request.min_bytes = 0;
     let first = client.call(11, &request);
     assert_eq!((first.responses.len(), first.session_id > 0), (2, true));
 

@@ -116,7 +116,8 @@ pub(super) fn write_plainly(out: &mut Vec<u8>, most: usize, value: &[u8]) {
         out.extend_from_slice(&value[..value.len().min(most)]);
         return;
     };
-    let (mut text, end) = (&text[..text.len() - 1], out.len() + most);
+    let mut text = &text[..text.len() - 1];
+    let end = out.len() + most;
     while !text.is_empty() {
         let (piece, rest) = text.split_at(piece_len(text));
         let control;

@@ -21,7 +21,8 @@ fn encoding() -> Encoding {
 }
 
 fn shared(encoding: Encoding) -> Arc<SharedSink> {
-    let (encoder, queue) = (Encoder::new(encoding), Queue::new(1 << 20, Overflow::DropNewest));
+    let encoder = Encoder::new(encoding);
+    let queue = Queue::new(1 << 20, Overflow::DropNewest);
     Arc::new(SharedSink { encoder, queue, flush_within: Duration::ZERO })
 }
 
@@ -468,11 +469,13 @@ proptest! {
             shared.encoder.log(&record.args(format_args!("{message}")).build(), now, |entry| shared.take(entry));
             taken(&shared)
         };
-        let (whole, events) = (log(encoding(1 << 20)), log(encoding(max_event_bytes)));
+        let whole = log(encoding(1 << 20));
+        let events = log(encoding(max_event_bytes));
         prop_assert_eq!(whole.len(), events.len());
         for (whole, event) in whole.iter().zip(&events) {
             prop_assert!(event.value.len() <= max_event_bytes);
-            let (whole, event) = (parsed(whole), parsed(event));
+            let whole = parsed(whole);
+            let event = parsed(event);
             let marked = event.get("truncated").is_some();
             if !marked {
                 let without_time = |json: Json| -> BTreeMap<String, Json> {

@@ -57,7 +57,8 @@ impl Chunk {
     pub(super) fn push(&mut self, entry: &Entry<'_>) {
         let Entry { level, timestamp, key, target, value } = *entry;
         let parts = if key.is_some() { HAS_KEY } else { 0 } | if target.is_some() { HAS_TARGET } else { 0 };
-        let (key, target) = (short(key), short(target));
+        let key = short(key);
+        let target = short(target);
         self.bytes.put_u8(level::number(level));
         self.bytes.put_u8(parts);
         self.bytes.put_u16_le(key.len() as u16);
@@ -138,14 +139,17 @@ impl Iterator for Events {
         }
         let level = level::of_number(bytes.get_u8())?;
         let parts = bytes.get_u8();
-        let (key, target) = (usize::from(bytes.get_u16_le()), usize::from(bytes.get_u16_le()));
+        let key = usize::from(bytes.get_u16_le());
+        let target = usize::from(bytes.get_u16_le());
         let timestamp = bytes.get_i64_le();
         let value = bytes.get_u32_le() as usize;
         if bytes.len() < key + target + value {
             return None;
         }
         let mut part = |length| bytes.split_to(length);
-        let (key, target, value) = (part(key), part(target), part(value));
+        let key = part(key);
+        let target = part(target);
+        let value = part(value);
         Some(Taken {
             level,
             timestamp,

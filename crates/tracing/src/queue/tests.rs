@@ -214,7 +214,8 @@ fn events_of_several_threads_are_taken_once_and_in_order_per_thread() {
     for overflow in [Overflow::DropNewest, Overflow::DropOldest, Overflow::Block(Duration::from_secs(60))] {
         let queue = Queue::new(BYTES, overflow);
         let has_ended = AtomicBool::new(false);
-        let (mut taken, mut flushed) = (0, 0);
+        let mut taken = 0;
+        let mut flushed = 0;
         thread::scope(|scope| {
             let threads: Vec<_> = (0..THREADS)
                 .map(|thread| {
@@ -230,7 +231,8 @@ fn events_of_several_threads_are_taken_once_and_in_order_per_thread() {
                     })
                 })
                 .collect();
-            let (queue, has_ended) = (&queue, &has_ended);
+            let queue = &queue;
+            let has_ended = &has_ended;
             let flusher = scope.spawn(move || {
                 while !has_ended.load(Ordering::Acquire) {
                     assert_eq!(queue.flush(Duration::from_secs(60)), Flushed::Yes { lost: 0 });
@@ -262,7 +264,8 @@ fn events_of_several_threads_are_taken_once_and_in_order_per_thread() {
                         continue;
                     };
                     for event in chunk.events() {
-                        let (thread, number) = (number(&event) >> 32, number(&event) & u64::from(u32::MAX));
+                        let thread = number(&event) >> 32;
+                        let number = number(&event) & u64::from(u32::MAX);
                         let last = &mut last[thread as usize];
                         assert!(last.is_none_or(|last| last < number), "{number} after {last:?}");
                         *last = Some(number);

@@ -71,7 +71,8 @@ mod tests {
     fn missing_events_are_reported_once_and_at_most_once_a_minute() {
         let now = deadline(Duration::ZERO);
         let second = Duration::from_secs(1);
-        let (mut gaps, mut counts) = (Gaps::default(), Counts::default());
+        let mut gaps = Gaps::default();
+        let mut counts = Counts::default();
         counts.accepted.info = 10;
         assert_eq!(gaps.due(&counts, now), None);
         counts.dropped.info = 3;

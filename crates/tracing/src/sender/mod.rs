@@ -386,8 +386,10 @@ impl Sender {
     /// Starts a flush of the producer if one was requested and all its events were passed on.
     fn flush_if_wanted(&self) {
         let Some(to) = self.shared.queue.begin_flush() else { return };
-        let (shared, undelivered) = (self.shared.clone(), self.undelivered.clone());
-        let (producer, again) = (self.producer.clone(), self.again.clone());
+        let shared = self.shared.clone();
+        let undelivered = self.undelivered.clone();
+        let producer = self.producer.clone();
+        let again = self.again.clone();
         let probes = undelivered.probes().begun();
         tokio::spawn(async move {
             // This ends at the latest when the producer ends.
@@ -396,8 +398,8 @@ impl Sender {
             undelivered.probes().reaches(probes).await;
             // Refused records are sent again, and may be refused once more because of others.
             loop {
-                let (repeated, begun) =
-                    (undelivered.refused().repeated(), undelivered.refused().progress().begun());
+                let repeated = undelivered.refused().repeated();
+                let begun = undelivered.refused().progress().begun();
                 undelivered.refused().progress().reaches(begun).await;
                 let _ = again.flush(clock::LONG).await;
                 if undelivered.refused().repeated() == repeated {

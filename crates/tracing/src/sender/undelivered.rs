@@ -187,7 +187,8 @@ impl Undelivered {
 ///
 /// A record has a partition once it is in a batch. If it failed before that, its topic is unknown.
 pub(super) fn is_refused_because_of_another(record: &Record, error: &Error) -> bool {
-    let (kind, written) = (error.kind(), error.written());
+    let kind = error.kind();
+    let written = error.written();
     kind == ErrorKind::Retriable && written == Some(Written::No) && record.partition.is_some()
 }
 

@@ -251,7 +251,8 @@ impl Broker {
 
     /// The argument for [`Owner::load`](crate::groups::Owner::load).
     pub fn group_parts(&self) -> Arc<GroupParts> {
-        let (env, catalog) = (self.env.clone(), self.catalog.clone());
+        let env = self.env.clone();
+        let catalog = self.catalog.clone();
         Arc::new(GroupParts {
             env,
             catalog,
@@ -474,7 +475,8 @@ fn open_built_in(
 ) -> Result<Vec<Arc<Topic>>, SettingError> {
     let open = |(name, id, log): (&str, TopicId, LogId)| {
         let settings = TopicSettings::validate([("cleanup.policy", Some("compact"))])?;
-        let (logs, state) = (Vec::from_iter((log != OFFSETS_LOG).then_some(log)), TopicState::Live);
+        let logs = Vec::from_iter((log != OFFSETS_LOG).then_some(log));
+        let state = TopicState::Live;
         let row = TopicRow { id, name: name.into(), logs, settings: BTreeMap::new(), replicas: None, state };
         let mut topic = Topic::open(storage, broker, row, settings);
         if log == OFFSETS_LOG {

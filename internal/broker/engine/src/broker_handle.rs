@@ -58,7 +58,8 @@ impl BrokerHandle {
 
     /// Serves workers without a session on this thread.
     pub fn workers(&self, render: Render, ask_peer: AskPeer) -> Workers {
-        let (env, catalog) = (self.broker.env().clone(), self.broker.catalog().clone());
+        let env = self.broker.env().clone();
+        let catalog = self.broker.catalog().clone();
         Workers::new(env, catalog, self.broker.queues.clone(), self.watcher.clone(), render, ask_peer)
     }
 

@@ -64,14 +64,17 @@ pub(crate) fn delete_records(
     (topic, log): (&Topic, &Arc<dyn Log>),
     before: Option<Offset>,
 ) -> BoxFuture<Result<Offset, AppendError>> {
-    let (bounds, cause) = (log.bounds(), requester.beginning(env));
+    let bounds = log.bounds();
+    let cause = requester.beginning(env);
     let is_led = env.ownership.leads(log) && bounds.high_watermark >= Offset::ZERO;
     let deletion = if is_led {
         env.storage.delete_records(log, before.unwrap_or(bounds.high_watermark))
     } else {
         env.ownership.peers().delete_records_at_leader(log.id(), before)
     };
-    let (env, name, is_routine) = (env.clone(), log.name(), is_repartition(&topic.name));
+    let env = env.clone();
+    let name = log.name();
+    let is_routine = is_repartition(&topic.name);
     let task = tokio::spawn(async move {
         let result = deletion.await;
         let is_due = || !is_routine || env.notices.due("purged a repartition topic").is_some();
@@ -102,7 +105,8 @@ pub(crate) fn delete_records(
 /// Call this while the topic still has its logs.
 pub(crate) fn log_deleted_topic(topic: &Topic, requester: &Requester) {
     let ranges = topic.partitions.iter().map(|log| log.bounds()).map(|it| it.log_start..it.high_watermark);
-    let (name, partitions) = (&topic.name, topic.partitions.len());
+    let name = &topic.name;
+    let partitions = topic.partitions.len();
     tracing::info!(id = %topic.id, partitions, offsets = %describe(ranges), "deleted the topic {name}, because of {requester}");
 }
 
@@ -122,7 +126,8 @@ pub(crate) fn log_shortened(
         number if number.parse::<i64>().is_ok() => number.to_owned(),
         text => quoted(&text),
     };
-    let (old, mut changes) = (values(old), Vec::new());
+    let old = values(old);
+    let mut changes = Vec::new();
     for (name, value) in values(new) {
         let earlier = old.iter().find(|it| it.0 == name).and_then(|it| it.1.as_deref());
         if keeps_less(name, earlier, value.as_deref()) {

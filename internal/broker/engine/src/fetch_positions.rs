@@ -262,7 +262,8 @@ impl FetchPositions {
     pub(crate) fn note_restored(&self, topic: &Topic) {
         let logs: HashSet<_> = topic.partitions.iter().map(|log| log.id()).collect();
         for (_, position) in self.all.lock().iter_mut().filter(|((log, _), _)| logs.contains(log)) {
-            (position.is_from_deleted, position.late_start) = (false, None);
+            position.is_from_deleted = false;
+            position.late_start = None;
         }
     }
 
@@ -338,7 +339,8 @@ impl Position {
             };
         }
         self.last_from = if is_eventful { from } else { self.last_from };
-        (self.reached, self.fetched_at) = (Some(reached), now);
+        self.reached = Some(reached);
+        self.fetched_at = now;
     }
 }
 

@@ -27,14 +27,16 @@ impl Followed {
         let cluster = ownership.peers();
         // A broker of version 0.2.0 answers no calls.
         let has_older_leader = |log| {
-            let (view, shard) = (ownership.view(), Shard::of_log(log));
+            let view = ownership.view();
+            let shard = Shard::of_log(log);
             !view.is_outdated
                 && view
                     .leader(shard)
                     .node
                     .is_some_and(|it| view.node(it).is_some() && !cluster.answers_calls(it))
         };
-        let (deadline, mut pause) = (Instant::now() + patience, Duration::ZERO);
+        let deadline = Instant::now() + patience;
+        let mut pause = Duration::ZERO;
         loop {
             let lacking = self.lacking(ownership, topic, partitions);
             let logs = lacking.iter().map(|it| topic.partitions[*it].id());

@@ -75,11 +75,15 @@ pub(crate) async fn keep_sending(env: &Env) -> Infallible {
 
 /// Follows a [`READS_CALL`].
 pub(crate) fn note_for_peer(env: &Env, mut body: &[u8]) {
-    let (positions, now, len_max) =
-        (&env.fetch_positions, env.clock.monotonic(), env.reviews.positions_max());
+    let positions = &env.fetch_positions;
+    let now = env.clock.monotonic();
+    let len_max = env.reviews.positions_max();
     while body.len() >= READ_BYTES {
-        let (log, fetcher) = (LogId(body.get_u64()), Fetcher([body.get_u32(), body.get_u32()]));
-        let (kind, from, reached) = (body.get_u8(), Offset(body.get_i64()), Offset(body.get_i64()));
+        let log = LogId(body.get_u64());
+        let fetcher = Fetcher([body.get_u32(), body.get_u32()]);
+        let kind = body.get_u8();
+        let from = Offset(body.get_i64());
+        let reached = Offset(body.get_i64());
         if kind == OFFERED_END {
             positions.note_end((log, fetcher), from, now, len_max);
         } else {

@@ -213,7 +213,8 @@ pub(crate) async fn note_restored(
 
 /// The latest deletion comes first.
 pub(crate) fn restorable_topics(env: &Env) -> Vec<DeletedTopic> {
-    let (now, pages) = (env.clock.wall(), env.notebook.pages());
+    let now = env.clock.wall();
+    let pages = env.notebook.pages();
     let restorable = |Deletion { name, at, is_restored, .. }: &Deletion| {
         let restorable_until = restorable_until(env, *at).filter(|it| now < *it)?;
         Some(DeletedTopic {
@@ -237,7 +238,8 @@ pub(crate) fn publish(env: &Env, topics: &Topics) {
     if let Some(why) = env.notebook.take_damage() {
         env.failures.task_failed("reading the history of consumers", &why);
     }
-    let (now, pages) = (env.clock.wall().0, env.notebook.pages());
+    let now = env.clock.wall().0;
+    let pages = env.notebook.pages();
     for cause in [&RECORDS_LOST, &OFFSETS_EXPIRED, &TOPIC_DELETED, &TOPIC_RESTORED, &EARLIER_LOSSES] {
         let subject_of = |loss: &Loss| {
             cause_of(loss, topics, now).filter(|it| it.code == cause.code)?;
@@ -333,7 +335,8 @@ pub(crate) async fn store(env: &Env) {
 
 async fn count_in_doomed(env: &Env, doomed: &[Arc<Topic>]) -> Result<(), StateStoreError> {
     let store = env.storage.groups();
-    let (of_groups, of_queues) = (store.offset_topics(None).await?, store.shared_topics().await?);
+    let of_groups = store.offset_topics(None).await?;
+    let of_queues = store.shared_topics().await?;
     let is_read =
         |topic: &&Arc<Topic>| of_groups.iter().any(|it| it.id == topic.id) || of_queues.contains(&topic.id);
     let read = Vec::from_iter(doomed.iter().filter(is_read));
@@ -357,7 +360,8 @@ async fn count_in_doomed(env: &Env, doomed: &[Arc<Topic>]) -> Result<(), StateSt
 
 /// All offsets of a group, with at most one character of their metadata. Those of a topic follow each other.
 pub(crate) async fn offsets_of(env: &Env, group: &str) -> Result<Vec<OffsetRow>, StateStoreError> {
-    let (mut rows, mut from) = (Vec::new(), None);
+    let mut rows = Vec::new();
+    let mut from = None;
     loop {
         let page = env.storage.groups().read_offset_page(group, from, 1000).await?;
         rows.extend(
@@ -385,7 +389,9 @@ async fn places_in(env: &Env, group: &GroupListing, topic: &Topic) -> Result<Pla
 
 /// While the result is held, the logs of other leaders have bounds and can be read, unless their leader has not answered.
 pub(crate) async fn follow(env: &Env, logs: Vec<&Arc<dyn Log>>) -> Vec<Following> {
-    let (ownership, deadline, mut followed) = (&env.ownership, Instant::now() + PATIENCE, Vec::new());
+    let ownership = &env.ownership;
+    let deadline = Instant::now() + PATIENCE;
+    let mut followed = Vec::new();
     let foreign = logs.into_iter().filter(|log| !ownership.leads(log));
     for question in Vec::from_iter(foreign.map(|log| ownership.peers().follow(log.id()))) {
         followed.extend(timeout_at(deadline, question).await.into_iter().flatten());
@@ -394,7 +400,8 @@ pub(crate) async fn follow(env: &Env, logs: Vec<&Arc<dyn Log>>) -> Vec<Following
 }
 
 async fn count_unread(env: &Env, topic: &Topic, places: &Places) -> Count {
-    let (deadline, mut count) = (Instant::now() + PATIENCE, Count::default());
+    let deadline = Instant::now() + PATIENCE;
+    let mut count = Count::default();
     let stored = places.stored.iter().filter(|(key, offset, _)| key.topic == topic.id && offset.0 >= 0);
     let stored =
         BTreeMap::from_iter(stored.map(|&(key, offset, finished)| (key.partition.0, (offset, finished))));

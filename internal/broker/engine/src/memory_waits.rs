@@ -50,7 +50,8 @@ impl Env {
             // Producers that wait for the storage keep their requests, so further requests wait for it too.
             let is_behind_records = share == MemoryFor::Requests && self.is_storage_memory_short();
             let share = if is_behind_records { MemoryFor::Records } else { share };
-            let (name, holders) = (share.name(), self.holders(share));
+            let name = share.name();
+            let holders = self.holders(share);
 
             let detail = format!("a client has waited {LONG_WAIT:?} for {name} (memory.budget): {holders}");
             self.conditions.raise(&MEMORY_WAITS, Case::new(name, &detail));

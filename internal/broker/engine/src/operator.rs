@@ -227,7 +227,8 @@ pub fn receive_alert_tests(operator: &Operator) -> mpsc::Receiver<oneshot::Sende
 
 impl Operator {
     pub(crate) fn new(controller: Arc<Controller>, monitor: Arc<Monitor>) -> Self {
-        let (env, security) = (controller.env.clone(), controller.security.clone());
+        let env = controller.env.clone();
+        let security = controller.security.clone();
         let (mqtt_calls, mqtt_routes, alert_tests) = Default::default();
         Self { env, security, controller, monitor, mqtt_calls, mqtt_routes, alert_tests }
     }
@@ -280,7 +281,8 @@ impl Operator {
                     operator.monitor.queues.hold_for_peer(positions);
                     let _ = answer.send(Bytes::new());
                 } else if let Some(request) = body.strip_prefix(WATCH_CALL) {
-                    let (starts, now) = (&operator.env.consumer_watch.starts, operator.env.clock.monotonic());
+                    let starts = &operator.env.consumer_watch.starts;
+                    let now = operator.env.clock.monotonic();
                     let _ = answer.send(starts.watch_for_peer(request, now).into());
                 } else if let Some(news) = body.strip_prefix(NEWS_CALL) {
                     operator.env.consumer_watch.outbox.add_from_peer(news, &operator.env.ownership);
@@ -438,7 +440,8 @@ impl Operator {
     async fn test_alerts(&self) -> Result<Value, OperatorError> {
         let is_off =
             || OperatorError::NotFound("the broker has neither alert.url nor alert.heartbeat.url".into());
-        let (tests, (sender, answer)) = (self.alert_tests.get().ok_or_else(is_off)?, oneshot::channel());
+        let tests = self.alert_tests.get().ok_or_else(is_off)?;
+        let (sender, answer) = oneshot::channel();
         let is_busy =
             || OperatorError::Unavailable("other tests are running, or the broker is stopping".into());
         tests.try_send(sender).map_err(|_| is_busy())?;
@@ -459,7 +462,8 @@ impl Operator {
         {
             self.check_mqtt()?;
         }
-        let (server, (sender, answer)) = (self.mqtt_calls.get().ok_or_else(mqtt_is_off)?, oneshot::channel());
+        let server = self.mqtt_calls.get().ok_or_else(mqtt_is_off)?;
+        let (sender, answer) = oneshot::channel();
         let asking = async {
             server.send((call, sender)).await.ok()?;
             answer.await.ok()

@@ -42,7 +42,8 @@ pub async fn look_up_all<T>(
     lookups: impl Iterator<Item = impl Future<Output = T>>,
 ) -> Vec<T> {
     let mut running = stream::FuturesUnordered::new();
-    let (mut lookups, mut results) = (lookups.enumerate(), Vec::new());
+    let mut lookups = lookups.enumerate();
+    let mut results = Vec::new();
     loop {
         for (at, lookup) in lookups.by_ref().take(lookups_at_once(storage) - running.len()) {
             results.push(None);
@@ -165,7 +166,8 @@ pub async fn read_visible(
 
 /// The offset of the first record whose timestamp is later than `time`, or else the end. `None` if the log cannot be searched.
 pub(crate) async fn first_after(log: &Arc<dyn Log>, time: TimestampMs) -> Option<Offset> {
-    let (end, wanted) = (log.bounds().high_watermark, TimestampMs(time.0.saturating_add(1)));
+    let end = log.bounds().high_watermark;
+    let wanted = TimestampMs(time.0.saturating_add(1));
     let found = log.clone().find_by_time(TimeQuery::AtOrAfter(wanted)).await.ok()?;
     Some(found.map_or(end, |it| it.offset))
 }

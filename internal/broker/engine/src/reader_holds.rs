@@ -60,7 +60,8 @@ impl ReaderHolds {
             }
         }
         if body.len() > HOLD_CALL.len() {
-            let (body, view) = (Bytes::from(body), ownership.view());
+            let body = Bytes::from(body);
+            let view = ownership.view();
             let others = view.nodes.iter().map(|it| it.id).filter(|id| *id != own_id);
             let ask = |id| ownership.peers().ask(id, PeerService::Engine, body.clone(), CALL_PATIENCE);
             join_all(Vec::from_iter(others.map(ask))).await;

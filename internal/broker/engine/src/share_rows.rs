@@ -52,7 +52,8 @@ pub(crate) fn new_version(random: &dyn Random) -> i64 {
 
 /// The row of a group that starts at an offset. `partitions` is the topic's number of them now.
 pub fn start_at(key: ShareKey, start: Offset, partitions: usize, random: &dyn Random) -> ShareRow {
-    let (partitions, time) = (partitions as u32, TimestampMs::NONE);
+    let partitions = partitions as u32;
+    let time = TimestampMs::NONE;
     let origin = Origin {
         partitions,
         time,
@@ -107,7 +108,9 @@ pub fn decode(row: &ShareRow, clock: &dyn Clock) -> Option<Window> {
 
 /// A page is a batch with one record, like every pending record. So it has a checksum, and the tools for the store can check it.
 pub(crate) fn encode_page(mut start: i64, runs: &[Run], clock: &dyn Clock) -> Bytes {
-    let (mut bytes, mut batch, now) = (vec![FORMAT], BatchBuilder::new(), clock.monotonic());
+    let mut bytes = vec![FORMAT];
+    let mut batch = BatchBuilder::new();
+    let now = clock.monotonic();
     bytes.put_i64(clock.wall().0);
     for run in runs {
         put_run(&mut bytes, start, run, false, now);
@@ -133,7 +136,8 @@ fn decode_at(row: &ShareRow, wall: TimestampMs, now: Duration) -> Option<Window>
 
 impl Head {
     fn encode(&self) -> Vec<u8> {
-        let (Self { origin, history, written_at }, mut bytes) = (self, Vec::with_capacity(64));
+        let Self { origin, history, written_at } = self;
+        let mut bytes = Vec::with_capacity(64);
         bytes.put_u8(if origin.is_old_format { OLD_FORMAT } else { FORMAT });
         bytes.put_u32(origin.partitions);
         for number in [origin.time.0, history.accepted_end, written_at.0] {
@@ -156,8 +160,10 @@ impl Head {
     fn decode(bytes: &mut &[u8]) -> Option<Self> {
         let is_old_format =
             bytes.try_get_u8().ok().filter(|it| [OLD_FORMAT, FORMAT].contains(it))? == OLD_FORMAT;
-        let (partitions, time) = (bytes.try_get_u32().ok()?, TimestampMs(bytes.try_get_i64().ok()?));
-        let (accepted_end, written_at) = (bytes.try_get_i64().ok()?, TimestampMs(bytes.try_get_i64().ok()?));
+        let partitions = bytes.try_get_u32().ok()?;
+        let time = TimestampMs(bytes.try_get_i64().ok()?);
+        let accepted_end = bytes.try_get_i64().ok()?;
+        let written_at = TimestampMs(bytes.try_get_i64().ok()?);
         let mut numbers = [0; 9];
         if !is_old_format {
             for number in &mut numbers {
@@ -167,7 +173,8 @@ impl Head {
         let [counts @ .., failures, pages_id, next_page, deleted_at] = numbers;
         let [accepted, retried, dead, dropped, deleted] = counts.map(i64::unsigned_abs);
         let counts = Counts { accepted, retried, dead, dropped, deleted };
-        let (next_page, deleted_at) = (next_page.try_into().ok()?, TimestampMs(deleted_at));
+        let next_page = next_page.try_into().ok()?;
+        let deleted_at = TimestampMs(deleted_at);
         let origin = Origin { partitions, time, is_old_format, pages_id, next_page, deleted_at };
         Some(Self { origin, history: History { counts, accepted_end, failures }, written_at })
     }
@@ -207,7 +214,8 @@ fn get_runs(
     age_ms: i64,
     now: Duration,
 ) -> Option<Vec<Run>> {
-    let (bytes, mut runs) = (&mut bytes, Vec::new());
+    let bytes = &mut bytes;
+    let mut runs = Vec::new();
     let due = |wait_ms: i64| now + Duration::from_millis((wait_ms - age_ms.clamp(0, wait_ms)).unsigned_abs());
     while !bytes.is_empty() {
         end = end.checked_add(get_number(bytes).filter(|length| *length > 0)?)?;
@@ -273,7 +281,8 @@ mod tests {
 
     #[test]
     fn a_row_of_format_2_opens_and_can_keep_its_format() {
-        let (row, clock) = (row(FORMAT_2), ManualClock::at(4096));
+        let row = row(FORMAT_2);
+        let clock = ManualClock::at(4096);
         let runs = vec![
             run(12, State::Available, 1),
             run(13, State::Waiting(clock.monotonic() + Duration::from_secs(1)), 2),
@@ -290,7 +299,8 @@ mod tests {
 
     #[test]
     fn format_3_keeps_counts_delays_and_pages_even_if_the_clock_is_set_back() {
-        let (clock, earlier) = (ManualClock::at(4096), ManualClock::at(0));
+        let clock = ManualClock::at(4096);
+        let earlier = ManualClock::at(0);
         let due = clock.monotonic() + Duration::from_secs(9);
         let runs = vec![
             Run { is_unanswered: true, ..run(12, State::Available, 1) },

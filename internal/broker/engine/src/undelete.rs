@@ -82,7 +82,8 @@ pub async fn answer(broker: &Broker, groups: &Groups, call: UndeleteCall) -> Res
             begin_group(broker, groups, &group, &*find(topic)?, &partitions).await.map_err(unavailable)?;
         }
         UndeleteCall::BeginQueue { group, topic, partitions } => {
-            let (topic, group) = (find(topic)?, Arc::<str>::from(group));
+            let topic = find(topic)?;
+            let group = Arc::<str>::from(group);
             match groups.reset_share_offsets(&group, Vec::new()).await {
                 Ok(()) | Err(GroupError::Classic(Refusal::NonEmptyGroup)) => {}
                 Err(error) => return Err(unavailable(error)),
@@ -97,12 +98,14 @@ pub async fn answer(broker: &Broker, groups: &Groups, call: UndeleteCall) -> Res
             return Ok(json!(Vec::from_iter(ranges.into_iter().map(|it| (it.start, it.end)))));
         }
         UndeleteCall::FinishJobs { group, topic, partition, ranges } => {
-            let (topic, group) = (find(topic)?, Arc::<str>::from(group));
+            let topic = find(topic)?;
+            let group = Arc::<str>::from(group);
             let finished = broker.queues().finish_jobs(&group, &topic, partition, &ranges).await;
             return Ok(json!(finished.map_err(unavailable)?));
         }
         UndeleteCall::Complete { topic, ends, restored } => {
-            let (topics, restored) = (broker.topics(), find(restored)?);
+            let topics = broker.topics();
+            let restored = find(restored)?;
             let lost = losses::note_restored(broker.env(), &topics, (TopicId(topic), ends), &restored).await;
             return Ok(json!(lost.map_err(unavailable)?));
         }
@@ -122,7 +125,8 @@ async fn begin_group(
     for &partition in partitions {
         let Some(log) = topic.partition(partition) else { continue };
         let key = topic.offset_key(partition);
-        let (present, bounds) = (groups.fetch_offsets(group, None, vec![key]).await?.pop(), log.bounds());
+        let present = groups.fetch_offsets(group, None, vec![key]).await?.pop();
+        let bounds = log.bounds();
         // A member can commit the position that it had in the deleted topic.
         if present.is_none_or(|it| it.offset > bounds.high_watermark || it.offset.0 < 0) {
             rows.push(row(broker, topic, partition, bounds.log_start));

@@ -55,7 +55,8 @@ impl Watcher {
     /// Watches logs: [`Watch::advanced`] returns once any of them has advanced since this call. So that no
     /// advance is missed, callers read the logs after this call and before they wait.
     pub fn watch<'a>(&self, logs: impl IntoIterator<Item = &'a Arc<dyn Log>>) -> Watch {
-        let (waiters, appender) = (self.waiters.clone(), self.appender);
+        let waiters = self.waiters.clone();
+        let appender = self.appender;
         let mut watch = Watch { waiter: Rc::default(), logs: Vec::new(), waiters, appender };
         watch.add(logs);
         watch
@@ -88,7 +89,8 @@ impl Watch {
     }
 
     fn add_log(&mut self, log: &Arc<dyn Log>) {
-        let (id, mut waiters) = (log.id(), self.waiters.borrow_mut());
+        let id = log.id();
+        let mut waiters = self.waiters.borrow_mut();
         let watched = waiters.entry(id).or_insert_with(|| WatchedLog {
             log: log.clone(),
             waiters: Vec::new(),

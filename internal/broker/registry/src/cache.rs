@@ -34,7 +34,9 @@ impl<T> Cache<T> {
 
     /// The newest entry stays even if it is too large, or each of its records would cost a parse.
     pub(crate) fn insert(&self, key: CacheKey, value: T, bytes: usize) -> Arc<T> {
-        let (value, bytes, mut evicted) = (Arc::new(value), bytes + ENTRY_BYTES, Vec::new());
+        let value = Arc::new(value);
+        let bytes = bytes + ENTRY_BYTES;
+        let mut evicted = Vec::new();
         let mut entries = self.entries.lock();
         let replaced = entries.values.insert(key, (value.clone(), bytes));
         entries.bytes = entries.bytes + bytes - replaced.map_or(0, |(_, bytes)| bytes);

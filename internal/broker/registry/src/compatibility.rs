@@ -54,7 +54,8 @@ impl Level {
 
     fn compare(self, new: &Definition, old: &Definition, is_lenient: bool) -> Comparison {
         let differences = if is_lenient { Definition::lenient_differences } else { Definition::differences };
-        let (mut reasons, mut used) = (Vec::new(), 0);
+        let mut reasons = Vec::new();
+        let mut used = 0;
         for direction in self.directions {
             let mut steps = Steps::default();
             for reason in differences(new, old, *direction, &mut steps)?.iter().map(ToString::to_string) {

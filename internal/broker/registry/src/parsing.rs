@@ -75,8 +75,9 @@ impl Registry {
         turn: &Turn,
         schema: &Schema,
     ) -> Result<Result<Definition, String>, Error> {
-        let (format, text, imports) =
-            (schema.schema_type, schema.schema.clone(), self.imports(schema).await?);
+        let format = schema.schema_type;
+        let text = schema.schema.clone();
+        let imports = self.imports(schema).await?;
         turn.run(Box::new(move || Definition::parse(format, &text, &imports))).await
     }
 
@@ -88,12 +89,14 @@ impl Registry {
     ) -> Result<Result<Candidate, String>, Error> {
         self.check_weight(&given.schema).map_err(|why| invalid(&why))?;
         let turn = self.turn().await?;
-        let (mut schema, imports) = (given.clone(), self.imports(given).await?);
+        let mut schema = given.clone();
+        let imports = self.imports(given).await?;
         let registry = self.clone();
         let work = move || {
             let parsed = Definition::parse(schema.schema_type, &schema.schema, &imports)?;
-            let (text, canonical, normal_text) =
-                (parsed.text().to_owned(), parsed.canonical(), parsed.normalized());
+            let text = parsed.text().to_owned();
+            let canonical = parsed.canonical();
+            let normal_text = parsed.normalized();
             let fingerprint = schema.fingerprint(&canonical);
             let is_known = registry.index().ids(fingerprint, |it| it.fingerprint).next().is_some();
             let flaw = if is_known { None } else { parsed.check_new().err() };

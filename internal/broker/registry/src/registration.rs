@@ -200,7 +200,8 @@ impl Registry {
         candidate.schema.state_version(number);
         candidate.identity.guid = candidate.schema.guid();
         let known = self.known_id(&candidate).await?;
-        let (index, mut rows) = (self.index(), Vec::new());
+        let index = self.index();
+        let mut rows = Vec::new();
         let id = match known {
             Some(id) => id,
             None => {
@@ -244,7 +245,8 @@ impl Registry {
             _ => schema.identity(schema.schema.as_bytes(), schema.schema.as_bytes()),
         };
         let identity = Identity { guid: submission.guid.unwrap_or_else(|| schema.guid()), ..identity };
-        let (index, mut rows) = (self.index(), Vec::new());
+        let index = self.index();
+        let mut rows = Vec::new();
         match index.identity(id) {
             Ok(known) if known.fingerprint == identity.fingerprint => {}
             Ok(_) => return Err(Code::NotPermitted.because(format!("the id {id} belongs to another schema"))),

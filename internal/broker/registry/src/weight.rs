@@ -16,7 +16,8 @@ impl Registry {
     }
 
     pub(crate) fn check_weight(&self, schema: &str) -> Result<(), String> {
-        let (needed, most) = (weight(schema.as_bytes()), self.parsing_bytes_max.load(Ordering::Relaxed));
+        let needed = weight(schema.as_bytes());
+        let most = self.parsing_bytes_max.load(Ordering::Relaxed);
         if needed <= most {
             return Ok(());
         }

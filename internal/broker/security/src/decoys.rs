@@ -114,7 +114,8 @@ mod tests {
     #[test]
     fn unknown_users_have_the_parameters_of_stored_ones() {
         let users = [user(&text_salt(&[9; 17]), 4096), user(&[200; 100], 8192), user(b"00ff00ff", 16_384)];
-        let (decoys, mut seen) = (like(&users), BTreeSet::new());
+        let decoys = like(&users);
+        let mut seen = BTreeSet::new();
         for name in (0..100).map(|number| format!("user-{number}")) {
             let both = Mechanism::ALL.map(|it| decoys.credential(&name, Some(it), &[], b"key"));
             assert_eq!(both[1], decoys.credential(&name, None, &[], b"key"));
@@ -126,7 +127,8 @@ mod tests {
 
     #[test]
     fn a_missing_mechanism_has_the_parameters_of_the_users_other_one() {
-        let (own, decoys) = (user(&[200; 32], 8192), like(&[user(b"salt", 4096)]));
+        let own = user(&[200; 32], 8192);
+        let decoys = like(&[user(b"salt", 4096)]);
         let decoy = decoys.credential("ann", Some(Mechanism::Sha512), &own[..1], b"key");
         assert_eq!((decoy.mechanism, decoy.iterations, decoy.salt.len()), (Mechanism::Sha512, 8192, 32));
     }

@@ -38,7 +38,8 @@ impl<'a> Element<'a> {
 
     /// The elements of a sequence or a set.
     pub(crate) fn children(self) -> Option<Vec<Self>> {
-        let (mut children, mut rest) = (Vec::new(), self.content);
+        let mut children = Vec::new();
+        let mut rest = self.content;
         while !rest.is_empty() {
             let child = Self::first(rest)?;
             rest = &rest[child.encoded.len()..];

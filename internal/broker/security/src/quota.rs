@@ -157,7 +157,8 @@ impl Quotas {
     /// The quota that counts for a client: the most specific one. Returns its value, and the entity that shares it. A
     /// default gives each client a quota of its own, so the entity has the client's names.
     pub fn of_client(&self, kind: QuotaKind, user: &str, client_id: &str) -> Option<(QuotaEntity, f64)> {
-        let (user, client_id) = (|| Some(user.to_owned()), || Some(client_id.to_owned()));
+        let user = || Some(user.to_owned());
+        let client_id = || Some(client_id.to_owned());
         let by_precedence = [
             (Some(user()), Some(client_id())),
             (Some(user()), Some(None)),

@@ -60,7 +60,8 @@ pub struct QuotaUsage {
 impl QuotaUsage {
     /// Takes an amount from the bucket of `owner`, even if the bucket holds less. Returns how long the owner has to wait.
     pub fn take(&mut self, owner: impl Hash, bucket: &Bucket, amount: f64, now: Duration) -> Duration {
-        let (key, seconds) = (self.hasher.hash_one(owner), now.as_secs_f64());
+        let key = self.hasher.hash_one(owner);
+        let seconds = now.as_secs_f64();
         let before = self.full_at.get(&key).copied().unwrap_or(0.0).max(seconds);
         let latest = seconds + (bucket.fills_in + bucket.wait_max).as_secs_f64();
         let full_at = (before + amount / bucket.rate).min(latest);
@@ -128,7 +129,8 @@ mod tests {
 
     #[test]
     fn a_client_can_use_a_full_bucket_at_once_and_then_waits() {
-        let (mut usage, bucket) = (QuotaUsage::default(), Bucket::new(100.0, 10 * SECOND));
+        let mut usage = QuotaUsage::default();
+        let bucket = Bucket::new(100.0, 10 * SECOND);
         assert_eq!(bucket.size(), 1000.0);
         assert_eq!(usage.take("a", &bucket, 1000.0, SECOND), Duration::ZERO);
         assert_eq!(usage.take("a", &bucket, 50.0, SECOND), SECOND / 2);
@@ -151,7 +153,8 @@ mod tests {
 
     #[test]
     fn what_a_bucket_does_not_hold_is_refused_and_not_counted() {
-        let (mut usage, bucket) = (QuotaUsage::default(), Bucket::new(2.0, SECOND));
+        let mut usage = QuotaUsage::default();
+        let bucket = Bucket::new(2.0, SECOND);
         assert_eq!(usage.take_if_held("a", &bucket, 3.0, SECOND), Err(SECOND / 2));
         assert_eq!(usage.take_if_held("a", &bucket, 2.0, SECOND), Ok(()));
         for _ in 0..3 {
@@ -162,7 +165,8 @@ mod tests {
 
     #[test]
     fn the_number_of_buckets_is_bounded() {
-        let (mut usage, bucket) = (QuotaUsage::default(), Bucket::new(1.0, SECOND));
+        let mut usage = QuotaUsage::default();
+        let bucket = Bucket::new(1.0, SECOND);
         usage.take("busy", &bucket, 1000.0, SECOND);
         for client in 0..3 * BUCKETS_MAX {
             usage.take(client, &bucket, 1.0 + client as f64 / 1e6, SECOND);
@@ -179,9 +183,11 @@ mod tests {
             requests in prop::collection::vec((0_u64..1000, 1.0..10_000_f64), 1..10),
             rate in 1.0..10_000_f64,
         ) {
-            let (mut usage, bucket) = (QuotaUsage::default(), Bucket::new(rate, 10 * SECOND));
+            let mut usage = QuotaUsage::default();
+            let bucket = Bucket::new(rate, 10 * SECOND);
             let start = 5 * SECOND;
-            let (mut now, mut total) = (start, 0.0);
+            let mut now = start;
+            let mut total = 0.0;
             for (pause, amount) in requests {
                 // A bucket that is full again would forget usage that Kafka still counts.
                 let pause = Duration::from_millis(pause).min(Duration::from_secs_f64(total / rate / 20.0));
@@ -201,8 +207,10 @@ mod tests {
             requests in prop::collection::vec((0_u64..3000, 1.0..1000_f64), 1..100),
             rate in 1.0..1000_f64,
         ) {
-            let (mut usage, bucket) = (QuotaUsage::default(), Bucket::new(rate, 2 * SECOND));
-            let (mut now, mut total) = (SECOND, 0.0);
+            let mut usage = QuotaUsage::default();
+            let bucket = Bucket::new(rate, 2 * SECOND);
+            let mut now = SECOND;
+            let mut total = 0.0;
             for (pause, amount) in requests {
                 now += Duration::from_millis(pause);
                 let allowed = bucket.size() + rate * (now - SECOND).as_secs_f64();

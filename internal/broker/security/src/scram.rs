@@ -131,7 +131,8 @@ pub fn text_salt(random: &[u8]) -> Vec<u8> {
         let mut rest = 0;
         for byte in &mut number {
             let part = rest * 256 + usize::from(*byte);
-            (*byte, rest) = ((part / 36) as u8, part % 36);
+            *byte = (part / 36) as u8;
+            rest = part % 36;
         }
         digits.push(b"0123456789abcdefghijklmnopqrstuvwxyz"[rest]);
     }

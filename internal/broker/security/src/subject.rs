@@ -22,7 +22,8 @@ pub(crate) fn as_user_name(subject: &str) -> Option<String> {
             name.extend(["\\,", &part]);
             continue;
         };
-        let (keyword, comma) = (keyword.trim(), if name.is_empty() { "" } else { "," });
+        let keyword = keyword.trim();
+        let comma = if name.is_empty() { "" } else { "," };
         let value = if value.ends_with("\\ ") { value.trim_start() } else { value.trim() };
         name += &if keyword == EMAIL.0 && value.len() < 0x80 {
             let digits = value.bytes().fold(String::new(), |text, byte| text + &format!("{byte:02x}"));
@@ -36,7 +37,9 @@ pub(crate) fn as_user_name(subject: &str) -> Option<String> {
 
 /// Splits at the commas that have neither quotes nor a backslash.
 fn parts(subject: &str) -> Vec<String> {
-    let (mut parts, mut part, mut is_quoted) = (Vec::new(), String::new(), false);
+    let mut parts = Vec::new();
+    let mut part = String::new();
+    let mut is_quoted = false;
     let mut chars = subject.chars();
     while let Some(char) = chars.next() {
         match char {

@@ -114,7 +114,8 @@ pub(crate) fn check<N: AsRef<str>, V: AsRef<str>>(
 
 /// Checks stored settings. Those that are no longer valid are left out and returned with the reason.
 pub(crate) fn check_stored(scope: Scope, stored: &BTreeMap<String, String>) -> (Given, Vec<SettingError>) {
-    let (mut given, mut refused) = (Given::new(), Vec::new());
+    let mut given = Given::new();
+    let mut refused = Vec::new();
     for setting in stored {
         match check(scope, [(setting.0, Some(setting.1))]) {
             Ok(valid) => given.extend(valid),

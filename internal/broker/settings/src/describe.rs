@@ -298,7 +298,8 @@ mod tests {
 
     #[test]
     fn a_value_in_hours_is_reported_in_hours() {
-        let (topic, broker) = (topic(&[]), broker(&[("log.roll.hours", "24")]));
+        let topic = topic(&[]);
+        let broker = broker(&[("log.roll.hours", "24")]);
         let listed = describe_topic(&topic, &broker).find(|it| it.name == "segment.ms").unwrap();
         assert_eq!(
             line(&listed),

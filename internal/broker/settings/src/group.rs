@@ -118,7 +118,8 @@ impl OwnGroupSettings {
             ("streams.heartbeat.interval.ms", "streams.session.timeout.ms"),
         ];
         for (lesser, greater) in pairs {
-            let (lesser_value, greater_value) = (values.number::<i64>(lesser), values.number::<i64>(greater));
+            let lesser_value = values.number::<i64>(lesser);
+            let greater_value = values.number::<i64>(greater);
             if lesser_value >= greater_value && (is_new(lesser) || is_new(greater)) {
                 return Err(SettingError::NotLess { lesser, lesser_value, greater, greater_value });
             }
@@ -305,7 +306,8 @@ mod tests {
 
     #[test]
     fn settings_without_effect_are_accepted_listed_and_named() {
-        let (warm_ups, broker) = ("streams.num.warmup.replicas", BrokerSettings::default());
+        let warm_ups = "streams.num.warmup.replicas";
+        let broker = BrokerSettings::default();
         let changes = set(&[(warm_ups, "3"), (STANDBYS, "1"), ("streams.assignor.name", "sticky")]);
         let listed = |own: &OwnGroupSettings| {
             crate::describe_group(own, &broker).find(|it| it.name == warm_ups)?.value

@@ -28,8 +28,8 @@ impl StartRule {
         {
             for (letter, unit) in units {
                 if let Some((number, after)) = part.split_once(*letter) {
-                    (seconds, part) =
-                        (Some(seconds.unwrap_or(0.0) + number.parse::<f64>().ok()? * unit), after);
+                    seconds = Some(seconds.unwrap_or(0.0) + number.parse::<f64>().ok()? * unit);
+                    part = after;
                 }
             }
             part.is_empty().then_some(())?;

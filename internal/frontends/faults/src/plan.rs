@@ -78,7 +78,9 @@ impl Plan {
         request: &R,
         edit: impl FnOnce(&mut R::Response) + Send + 'static,
     ) -> Result<Self, Unreadable> {
-        let (correlation_id, version, mut out) = (header.correlation_id, header.api_version, Encoder::new());
+        let correlation_id = header.correlation_id;
+        let version = header.api_version;
+        let mut out = Encoder::new();
         encode_request(&mut out, correlation_id, header.client_id.as_ref(), version, request)?;
         let edit = move |frame: Bytes| {
             let (_, mut response) = decode_response::<R::Response>(&frame.slice(LENGTH_BYTES..), version)?;
@@ -95,7 +97,8 @@ impl Plan {
         cause: impl FnOnce() -> Option<C> + Send + 'static,
         edit: impl FnOnce(C, &mut R) + Send + 'static,
     ) -> Self {
-        let (correlation_id, version) = (header.correlation_id, header.api_version);
+        let correlation_id = header.correlation_id;
+        let version = header.api_version;
         let earlier = match self.answer {
             Answer::FromBroker => Box::new(Ok),
             Answer::Edited(edit) => edit,

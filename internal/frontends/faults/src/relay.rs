@@ -28,7 +28,8 @@ pub(crate) async fn relay(
     upstream: &mut TcpStream,
     broker: &KafkaBroker,
 ) -> io::Result<()> {
-    let ((from_client, to_client), (from_broker, to_broker)) = (client.split(), upstream.split());
+    let (from_client, to_client) = client.split();
+    let (from_broker, to_broker) = upstream.split();
     let (expect, expected) = mpsc::channel(PENDING_MAX);
     let mut answers = pin!(pass_answers(BufReader::new(from_broker), to_client, expected));
     tokio::select! {

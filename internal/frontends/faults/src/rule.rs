@@ -127,7 +127,8 @@ impl Rule {
     /// Refuses a rule that could never apply, because its test would pass without the fault.
     pub(crate) fn check(&self, brokers: &[i32]) -> Result<Checked, InvalidRule> {
         let request = self.request.as_deref().map(find_request).transpose()?;
-        let (action, kind) = (self.action()?, request.and_then(Kind::of));
+        let action = self.action()?;
+        let kind = request.and_then(Kind::of);
         let fault = if matches!(action, Action::Refuse(_)) && kind.is_none() {
             format!("a rule with an error needs one of these requests: {}", Kind::names(|_| true))
         } else if self.topic.is_some() && request.is_some() && !kind.is_some_and(Kind::has_topics) {

@@ -152,7 +152,9 @@ impl KafkaBroker {
 
     /// A request may wait at the broker while a test causes a fault. So these changes depend on the state when the answer arrives.
     fn edit_answer(&self, plan: Plan, header: &RequestHeader, last_id: u64) -> Plan {
-        let (broker, rules, version) = (self.clone(), self.rules.clone(), header.api_version);
+        let broker = self.clone();
+        let rules = self.rules.clone();
+        let version = header.api_version;
         let offline = move || broker.offline(&broker.rules.0.lock());
         let new_rule = move || (rules.0.lock().last_id != last_id).then_some(());
         match header.api_key {
@@ -179,7 +181,8 @@ impl KafkaBroker {
 
     /// Counts the request at the first rule that fits it and is not used up.
     fn hit(&self, state: &mut State, request: &RequestFrame) -> Option<Hit> {
-        let (key, client) = (request.header.api_key, request.header.client_id.as_deref().unwrap_or_default());
+        let key = request.header.api_key;
+        let client = request.header.client_id.as_deref().unwrap_or_default();
         state.rules.iter_mut().find_map(|(RuleState { id, hits, .. }, rule)| {
             let fits = rule.count.is_none_or(|count| *hits < count)
                 && rule.request.is_none_or(|wanted| wanted == key)

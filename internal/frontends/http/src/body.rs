@@ -105,7 +105,10 @@ pub(crate) async fn read(
 ) -> Result<Bytes, Error> {
     let mut start = Instant::now();
     let expected = body.size_hint().exact().map_or(ASSUMED_BYTES, |it| it as usize).min(most);
-    let (mut bytes, mut received, mut held, mut large) = (Vec::new(), 0, None, None);
+    let mut bytes = Vec::new();
+    let mut received = 0;
+    let mut held = None;
+    let mut large = None;
     loop {
         if body.size_hint().lower().saturating_add(received as u64) > most as u64 {
             return Err(Error::new(
@@ -134,7 +137,8 @@ pub(crate) async fn read(
             if received.max(expected) > memory.ordinary_bytes {
                 large = Some(memory.reserve_large().await?);
                 memory.admit(COPIES * received.max(expected)).await?;
-                (held, start) = (None, Instant::now());
+                held = None;
+                start = Instant::now();
                 bytes.reserve_exact(if expected < received { most } else { expected } - bytes.len());
             } else if held.is_none() {
                 held = Some(memory.reserve(counted(expected)).await?);

@@ -120,7 +120,8 @@ async fn serve_requests(
     let found = &Cell::new(None);
     let service = service_fn(|request| {
         peer.mark_active();
-        let (keeps_alive, answer) = (keeps_alive(&request), answering(request, peer.clone()));
+        let keeps_alive = keeps_alive(&request);
+        let answer = answering(request, peer.clone());
         async move {
             let mut reply = answer.await.unwrap_or_else(Reply::from);
             if let Some(answer) = reply.later.take() {

@@ -183,7 +183,8 @@ impl Endpoint {
 
 /// The names in a path, if it fits the pattern.
 fn names(pattern: &str, path: &str) -> Option<Vec<String>> {
-    let (mut names, mut parts) = (Vec::new(), path.split('/'));
+    let mut names = Vec::new();
+    let mut parts = path.split('/');
     for wanted in pattern.split('/') {
         let part = parts.next()?;
         if wanted.starts_with('{') {

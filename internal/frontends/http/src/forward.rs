@@ -62,7 +62,10 @@ pub(crate) fn parts_of<T: DeserializeOwned>(
 pub(crate) async fn broker_without(request: &Request, path: &str) -> Option<i32> {
     let nodes = other_nodes(request.broker());
     let passed = Passed::of(request, Scope::Part { brokers: nodes.len() + 1 });
-    let (method, path, query, body) = ("GET".into(), path.into(), String::new(), Vec::new());
+    let method = "GET".into();
+    let path = path.into();
+    let query = String::new();
+    let body = Vec::new();
     let question = Question::Request(Passed { method, path, query, body, ..passed });
     let calls = nodes.into_iter().map(|node| (node, ask(request.broker(), node, &question, PATIENCE)));
     for (node, call) in Vec::from_iter(calls) {

@@ -65,7 +65,8 @@ pub struct Front(Option<(oneshot::Sender<()>, JoinHandle<()>)>);
 impl Front {
     /// Serves a listener, which must be on the loopback interface.
     pub fn start(listener: TcpListener, routes: impl FaultRoutes) -> io::Result<Self> {
-        let (runtime, (stop, stopped)) = (new_runtime()?, oneshot::channel());
+        let runtime = new_runtime()?;
+        let (stop, stopped) = oneshot::channel();
         let listener = adopt(&runtime, listener)?;
         let routes: Arc<dyn FaultRoutes> = Arc::new(routes);
         let thread = thread::Builder::new().name("http-faults".into()).spawn(move || {

@@ -194,7 +194,8 @@ mod tests {
     fn encrypted_needs_tls_on_every_port_but_no_user() {
         let access = Access { remote: Encrypted, ..Access::default() };
         for (port, path) in [(Port::Main, "/"), (Port::Main, "/metrics"), (Port::Registry, "/subjects")] {
-            let (request, neighbour) = (request(path, &[("host", "localhost")]), peer(NEIGHBOUR, port));
+            let request = request(path, &[("host", "localhost")]);
+            let neighbour = peer(NEIGHBOUR, port);
             assert!(matches!(access.admit(&request, &neighbour), Err(Refusal::NeedsOnlyTls(_))), "{path}");
             assert_eq!(access.admit(&request, &peer("127.0.0.1", port)), Ok(false));
             neighbour.has_tls.set(true);
@@ -210,7 +211,8 @@ mod tests {
     fn a_browser_cannot_reach_an_open_registry_by_a_public_name() {
         let access =
             Access { registry: Some(Open), host_peers: vec![HOST.parse().unwrap()], ..Access::default() };
-        let (program, browser) = (("user-agent", "Java/21"), ("user-agent", "Mozilla/5.0"));
+        let program = ("user-agent", "Java/21");
+        let browser = ("user-agent", "Mozilla/5.0");
         for (host, source, header, expected) in [
             ("schemas.example", NEIGHBOUR, program, true),
             ("schemas.example", NEIGHBOUR, browser, false),

@@ -117,7 +117,8 @@ impl Lag {
             self.started.update(|it| it + 1);
             let is_outdated = self.is_outdated.take();
             self.latest.borrow_mut().take_if(|(_, expiry)| is_outdated || *expiry + STALENESS_MAX < now);
-            let (latest, measuring) = (self.latest.clone(), self.measure(others, missing));
+            let latest = self.latest.clone();
+            let measuring = self.measure(others, missing);
             spawn_local(async move {
                 latest.replace(Some(with_expiry(measuring.await)));
                 drop(turn);
@@ -126,7 +127,8 @@ impl Lag {
     }
 
     fn measure(&self, others: Option<Rc<dyn PeerFigures>>, missing: Missing) -> Measuring {
-        let (broker, groups) = (self.broker.clone(), self.groups.clone());
+        let broker = self.broker.clone();
+        let groups = self.groups.clone();
         Box::pin(async move {
             let taken = broker.clock().monotonic();
             let Measured { groups, is_incomplete, positions } =

@@ -76,7 +76,8 @@ mod tests {
     #[tokio::test]
     async fn a_slow_disk_replaces_the_advice_to_raise_the_budget() {
         let storage = Arc::new(MemoryStorage::new(MemoryOptions::default()));
-        let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
+        let clock = Arc::new(ManualClock::default());
+        let random = Arc::new(SeededRandom::new(1));
         let broker = Broker::start(storage, BrokerSettings::default(), clock, random).await.unwrap();
         assert!(name_slow_storage(&broker, short_of_memory()).message.ends_with(RAISE_BUDGET));
 

@@ -41,7 +41,8 @@ pub(crate) async fn await_cluster(services: &Services) -> Result<(), Error> {
 }
 
 pub(crate) async fn answer(services: &Services, caller: &Caller, call: Call) -> Answer {
-    let (broker, is_reading) = (services.broker(), call.method == "GET");
+    let broker = services.broker();
+    let is_reading = call.method == "GET";
     let answering = broker.registry().answer(call, caller.for_registry(broker));
     let reporter = broker.clone();
     let reply = async move {

@@ -90,8 +90,9 @@ impl Request {
         let other = self.broker().catalog().also_affected(operation, kind, name).or(source);
         let other = other.filter(|_| self.sees(kind, name));
         let or_other = other.map(|other| format!(" or on {other:?}; it needs both")).unwrap_or_default();
-        let (Caller { principal: user, peer, .. }, operation, resource) =
-            (&self.caller, operation.name(), kind.name());
+        let Caller { principal: user, peer, .. } = &self.caller;
+        let operation = operation.name();
+        let resource = kind.name();
         tracing::info!(target: AUDIT, ?user, %peer, operation, resource, ?name, "denied");
         Err(Error::forbidden(format!(
             "{user} lacks the permission {operation} on {resource} {name:?}{or_other}"
@@ -198,7 +199,8 @@ impl Query {
 
     /// The page, and the length of the list.
     pub(crate) fn listing<T>(&self, sorted: &mut [T], item: impl FnMut(&T) -> Value) -> Result<Value, Error> {
-        let (total, items) = (sorted.len(), Value::from_iter(self.page(sorted)?.iter().map(item)));
+        let total = sorted.len();
+        let items = Value::from_iter(self.page(sorted)?.iter().map(item));
         Ok(json!({ "total": total, "items": items }))
     }
 }

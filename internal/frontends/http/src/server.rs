@@ -165,7 +165,8 @@ async fn run(
     let shared = service.clone();
     let host = move || shared.services.borrow().as_ref().ok().map(|it| headroom(it.broker().env()).clone());
     let accept = move |port, listener| {
-        let (most, tls) = (config.connections_max, config.tls.clone());
+        let most = config.connections_max;
+        let tls = config.tls.clone();
         spawn_local(connection::accept(
             listener,
             port,
@@ -177,7 +178,8 @@ async fn run(
         ));
     };
     listeners.into_iter().for_each(|(port, listener)| accept(port, listener));
-    let (mut idle, alerts) = (None, Rc::new(Alerts::new(config.alerts)));
+    let mut idle = None;
+    let alerts = Rc::new(Alerts::new(config.alerts));
     let start_fault = watch::Sender::new(None);
     spawn_local(alerting::report_blocked_start(alerts.clone(), start_fault.subscribe()));
     while let Some(phase) = phases.recv().await {

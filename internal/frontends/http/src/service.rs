@@ -66,8 +66,8 @@ impl Service {
     }
 
     async fn route(&self, head: &Parts, body: Incoming, peer: &Peer) -> Answer {
-        let (method, path) =
-            (if head.method == Method::HEAD { "GET" } else { head.method.as_str() }, head.uri.path());
+        let method = if head.method == Method::HEAD { "GET" } else { head.method.as_str() };
+        let path = head.uri.path();
         let services = self.services.borrow().clone().map_err(Error::unavailable);
         let ok = || Reply::text("text/plain", "ok\n");
         match (path, &services) {
@@ -261,7 +261,8 @@ async fn dispatch(endpoint: &Endpoint, mut request: Request) -> Answer {
 
 /// The broker in the path, unless it is this one.
 fn named(request: &Request) -> Result<Option<i32>, Error> {
-    let (broker, name) = (request.broker(), &request.names[0]);
+    let broker = request.broker();
+    let name = &request.names[0];
     match name.parse() {
         Ok(id) if id == broker.settings().node_id => Ok(None),
         Ok(id) if request.scope == Scope::Cluster && broker.ownership().view().node(id).is_some() => {

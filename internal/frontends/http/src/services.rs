@@ -109,7 +109,8 @@ impl Services {
 
     /// Completes when the changes and searches on other threads have ended.
     pub(crate) fn idle(&self) -> impl Future<Output = ()> + use<> {
-        let (changes, searches) = (self.changes.clone(), self.searches.clone());
+        let changes = self.changes.clone();
+        let searches = self.searches.clone();
         async move {
             let _ = changes.acquire_many(CHANGES_MAX as u32).await;
             searches.idle().await;
@@ -118,7 +119,8 @@ impl Services {
 
     /// Whether others may need the memory or the slot that a response holds.
     pub(crate) fn is_short(&self) -> bool {
-        let (memory, low) = (self.broker().memory(), self.broker().settings().memory.http_responses_low);
+        let memory = self.broker().memory();
+        let low = self.broker().settings().memory.http_responses_low;
         memory.is_short() || memory.free() < low || self.searches.is_short()
     }
 

@@ -50,7 +50,8 @@ impl AsyncRead for Socket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (Self { stream, memory, .. }, before) = (&mut *self, buffer.filled().len());
+        let Self { stream, memory, .. } = &mut *self;
+        let before = buffer.filled().len();
         ready!(Pin::new(&mut *stream).poll_read(context, buffer))?;
         memory.note_read(stream, buffer.filled().len() - before);
         Poll::Ready(Ok(()))

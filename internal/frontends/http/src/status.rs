@@ -60,8 +60,9 @@ pub(crate) fn check_cluster(services: &Services) -> Result<(), Error> {
 }
 
 pub(crate) async fn broker(request: Request) -> Answer {
-    let (broker, settings, topics) =
-        (request.broker(), request.broker().settings(), request.broker().topics());
+    let broker = request.broker();
+    let settings = request.broker().settings();
+    let topics = request.broker().topics();
     let visible = Vec::from_iter(topics.all().filter(|it| request.sees(ResourceKind::Topic, &it.name)));
     let mut item = json!({
         "version": env!("CARGO_PKG_VERSION"),

@@ -16,8 +16,10 @@ impl Context {
     /// Records that the client was denied an operation.
     pub(crate) fn audit_denial(&self, operation: Operation, kind: ResourceKind, name: &str) {
         if is_on() {
-            let (user, name) = (self.user(), quoted(&name));
-            let (operation, resource) = (operation.name(), kind.name());
+            let user = self.user();
+            let name = quoted(&name);
+            let operation = operation.name();
+            let resource = kind.name();
             tracing::info!(target: AUDIT, %user, peer = %self.peer, operation, resource, %name, "denied");
         }
     }
@@ -25,7 +27,8 @@ impl Context {
     /// Records a change that the client made, such as "created a topic".
     pub(crate) fn audit_change(&self, change: &str, name: &dyn fmt::Debug) {
         if is_on() {
-            let (user, name) = (self.user(), quoted(name));
+            let user = self.user();
+            let name = quoted(name);
             tracing::info!(target: AUDIT, %user, peer = %self.peer, %name, "{change}");
         }
     }

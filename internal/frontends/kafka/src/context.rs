@@ -78,7 +78,8 @@ impl Context {
     }
 
     pub(crate) fn note_coordinator_request(&self, group: &str) {
-        let (mut asked, now) = (self.session.missing_topics.borrow_mut(), self.broker().clock().monotonic());
+        let mut asked = self.session.missing_topics.borrow_mut();
+        let now = self.broker().clock().monotonic();
         asked.note_group(group, now, |group, topic| self.report_interest(group, topic));
         self.report_pattern(asked.pattern());
     }
@@ -101,7 +102,8 @@ impl Context {
     }
 
     pub(crate) fn note_missing_topic(&self, topic: &str) {
-        let (mut asked, now) = (self.session.missing_topics.borrow_mut(), self.broker().clock().monotonic());
+        let mut asked = self.session.missing_topics.borrow_mut();
+        let now = self.broker().clock().monotonic();
         asked.note_topic(topic, now, |group, topic| self.report_interest(group, topic));
     }
 

@@ -10,8 +10,8 @@ use crate::{context::Context, reply::RequestError};
 
 /// Fails if the connection must close instead of serving this request.
 pub(crate) fn check(context: &Context, request: &RequestFrame) -> Result<(), RequestError> {
-    let (seen, departures) =
-        (&context.session.seen_departures, context.broker().ownership().silent_departures());
+    let seen = &context.session.seen_departures;
+    let departures = context.broker().ownership().silent_departures();
     if seen.get().is_some_and(|seen| seen != departures) && context.names_its_library() {
         match request.header.api_key {
             ApiKey::METADATA => {}

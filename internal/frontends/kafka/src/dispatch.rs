@@ -288,7 +288,8 @@ const LISTING_BYTES: usize = 64 << 10;
 
 /// Starts to answer a request.
 pub(crate) fn dispatch(context: &Context, request: &RequestFrame) -> Result<Reply, RequestError> {
-    let (key, call) = (request.header.api_key, Call::from(&request.header));
+    let key = request.header.api_key;
+    let call = Call::from(&request.header);
     let handler = match find_api(context, &request.header) {
         Ok(api) => api.handler,
         // Clients send this request first, and may be newer than the broker.
@@ -360,7 +361,8 @@ async fn within_budget(
             && let Ok(Reply::Later(again)) = handler(&context, Call::from(&request.header), &request)
         {
             // The listing may grow meanwhile.
-            (answer, bytes) = (again, bytes + bytes / 8);
+            answer = again;
+            bytes = bytes + bytes / 8;
         } else {
             return Ok(space.attach(frame));
         }

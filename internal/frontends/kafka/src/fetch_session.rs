@@ -143,7 +143,8 @@ impl FetchSessions {
         by_id: bool,
         now: Duration,
     ) -> Result<Fetching, ErrorCode> {
-        let (id, epoch) = (request.session_id, request.session_epoch);
+        let id = request.session_id;
+        let epoch = request.session_epoch;
         let is_own = |session: &Session| session.owner == principal;
         let names_fit = request.topics.iter().all(|topic| topic.topic.len() <= NAME_LEN_MAX);
         let is_full = epoch == FINAL_EPOCH || epoch == INITIAL_EPOCH;

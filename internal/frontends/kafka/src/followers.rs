@@ -40,8 +40,8 @@ impl Followers {
     /// Puts the followers behind the leader, which is the first replica. The others stay as far as there is space.
     pub(crate) fn add_to(&self, replicas: &mut Vec<i32>, log: LogId) {
         let Some(&leader) = replicas.first().filter(|_| !self.by_zone.is_empty()) else { return };
-        let (followers, count) =
-            (Vec::from_iter(self.of(log, leader)), replicas.len().max(self.least_replicas));
+        let followers = Vec::from_iter(self.of(log, leader));
+        let count = replicas.len().max(self.least_replicas);
         replicas.retain(|node| !followers.contains(node));
         replicas.splice(1..1, followers);
         replicas.truncate(count);
@@ -69,7 +69,8 @@ mod tests {
         let by_zone = [("a".into(), vec![1, 2]), ("b".into(), vec![3, 4]), ("c".into(), vec![5])].into();
         let followers = Followers { by_zone, least_replicas: 0 };
         for (log, count) in (0..50).map(LogId).zip((1..=5).cycle()) {
-            let (mut replicas, far) = ([3, 5, 1, 4, 2][..count].to_vec(), choose(&[1, 2], log));
+            let mut replicas = [3, 5, 1, 4, 2][..count].to_vec();
+            let far = choose(&[1, 2], log);
             followers.add_to(&mut replicas, log);
             assert_eq!((replicas.len(), &replicas[..count.min(3)]), (count, &[3, 5, far][..count.min(3)]));
             let named = ["b", "c", "a"].map(|zone| followers.in_zone(zone, log, 3, count));

@@ -34,7 +34,8 @@ const FOR_ONE_LEADER: [(ApiKey, RangeInclusive<i16>); 5] = [
 impl Context {
     /// Notes whether a request may come from a client that Metadata shows [one leader](crate::one_leader).
     pub(crate) fn note_library(&self, header: &RequestHeader) {
-        let (session, version) = (&self.session, header.api_version);
+        let session = &self.session;
+        let version = header.api_version;
         if header.api_key == ApiKey::API_VERSIONS {
             session.greets_unlike_kafkajs.set(version != KAFKAJS_API_VERSIONS);
         } else if let Some((_, versions)) = FOR_ONE_LEADER.iter().find(|(api, _)| *api == header.api_key) {

@@ -106,7 +106,8 @@ impl ResponseMemory {
             return space;
         }
         drop(space);
-        let (is_oversized, bytes) = (memory.counted(bytes) < bytes, memory.counted(bytes));
+        let is_oversized = memory.counted(bytes) < bytes;
+        let bytes = memory.counted(bytes);
         let reserving = async {
             let oversized = if is_oversized { memory.oversized.reserve(OVERSIZED_TOKEN).await } else { None };
             tokio::select! {

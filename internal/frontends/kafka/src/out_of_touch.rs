@@ -61,7 +61,8 @@ type Retry = fn(&Context, &RequestFrame) -> Result<Reply, RequestError>;
 
 /// Whether the handler of a request may run. Otherwise [`answer`] decides.
 pub(crate) fn admits(context: &Context, header: &RequestHeader) -> bool {
-    let (ownership, session) = (context.broker().ownership(), &context.session);
+    let ownership = context.broker().ownership();
+    let session = &context.session;
     if ownership.is_in_touch() {
         session.asks_in_vain_since.set(None);
         return !session.has_unverified_login.get();
@@ -85,7 +86,8 @@ pub(crate) fn admits(context: &Context, header: &RequestHeader) -> bool {
 }
 
 pub(crate) fn answer(context: &Context, request: &RequestFrame, retry: Retry) -> Result<Reply, RequestError> {
-    let (api, call) = (request.header.api_key, Call::from(&request.header));
+    let api = request.header.api_key;
+    let call = Call::from(&request.header);
     if !context.may_be_kafkajs(api, call.version) {
         Err(RequestError::OutOfTouch)
     } else if api == ApiKey::FETCH {
@@ -131,7 +133,8 @@ async fn wait_for_database(
     retry: Retry,
 ) -> Result<Reply, RequestError> {
     let wait = if request.header.api_key == ApiKey::LEAVE_GROUP { LEAVE_WAIT_MAX } else { FIND_WAIT_MAX };
-    let (broker, deadline) = (context.broker(), Instant::now() + wait);
+    let broker = context.broker();
+    let deadline = Instant::now() + wait;
     let is_ready = || {
         broker.ownership().is_in_touch()
             && broker.ownership().view().leaders.iter().all(|it| it.node.is_some())

@@ -43,7 +43,8 @@ pub fn serve(
     listeners: Vec<Listener>,
     config: &ServerConfig,
 ) -> io::Result<()> {
-    let (broker, frames) = (network.broker(), network.frames().clone());
+    let broker = network.broker();
+    let frames = network.frames().clone();
     let settings = broker.settings();
     let plan = settings.memory;
     let small_responses = Budget::new(plan.small_responses);
@@ -73,10 +74,13 @@ pub fn serve(
         fetch_sessions: measured.memory_bytes(),
     };
     let _ = broker.metrics().adapter_memory.set(Box::new(measure));
-    let (groups, identity) = (groups.clone(), config.identity.clone());
+    let groups = groups.clone();
+    let identity = config.identity.clone();
     let share_sessions = Arc::new(ShareSessions::default());
     network.add(listeners, Threads::All, move |network, incoming| {
-        let (groups, identity, limits) = (Rc::new(groups), Arc::new(identity), Rc::new(limits));
+        let groups = Rc::new(groups);
+        let identity = Arc::new(identity);
+        let limits = Rc::new(limits);
         KafkaThread { network, groups, identity, limits, sessions, share_sessions }.serve(incoming)
     })
 }
@@ -99,8 +103,9 @@ impl KafkaThread {
         while let Some(accepted) = incoming.next().await {
             let (context, listed) = self.context(&accepted);
             let Accepted { socket, tls, open, .. } = accepted;
-            let (alive, limits, mut stopping) =
-                (alive.clone(), self.limits.clone(), self.network.stopping.clone());
+            let alive = alive.clone();
+            let limits = self.limits.clone();
+            let mut stopping = self.network.stopping.clone();
             spawn_local(async move {
                 let stopped = pin!(async {
                     let _ = stopping.wait_for(|stop| *stop).await;
@@ -122,7 +127,8 @@ impl KafkaThread {
 
     fn context(&self, accepted: &Accepted<ListenerSecurity>) -> (Context, Listed) {
         let Accepted { local, peer, tls, security, .. } = accepted;
-        let (network, broker) = (&self.network, self.network.handle.broker());
+        let network = &self.network;
+        let broker = self.network.handle.broker();
         let has_handshake = tls.is_some() || !security.mechanisms.is_empty();
         let probation = has_handshake.then(|| network.probations.begin(peer.ip()));
         let protocol = match (tls.is_some(), security.mechanisms.is_empty()) {

@@ -168,7 +168,8 @@ impl Session {
 
     /// Whether a connection comes from the host of the broker's container.
     pub(crate) fn is_from_host(&self, peer: IpAddr, local: IpAddr) -> bool {
-        let (hosts, peer) = (&self.listener.host_peers, peer.to_canonical());
+        let hosts = &self.listener.host_peers;
+        let peer = peer.to_canonical();
         // Container engines without root forward a published port from the container's own address.
         let is_own = peer == local.to_canonical() && !peer.is_loopback();
         hosts.contains(&peer) || (is_own && !hosts.is_empty())

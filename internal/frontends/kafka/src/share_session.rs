@@ -285,7 +285,8 @@ impl ShareSession {
 
     fn keep(&self, key: OffsetKey, queue: &Arc<Queue>) {
         if let Some(partition) = self.partitions.lock().all.get_mut(&key) {
-            (partition.link, partition.may_hold) = (Link::Open(queue.clone()), true);
+            partition.link = Link::Open(queue.clone());
+            partition.may_hold = true;
         }
     }
 

@@ -58,7 +58,8 @@ impl Context {
     /// Counts partitions that the request is about to create or delete. Returns `false` if it may not do that now.
     pub(crate) fn may_change_partitions(&self, partitions: usize) -> bool {
         let Some(quota) = &self.throttle.request else { return true };
-        let (kind, amount) = (QuotaKind::ControllerMutationRate, partitions as f64);
+        let kind = QuotaKind::ControllerMutationRate;
+        let amount = partitions as f64;
         if !quota.is_strict {
             quota.wait.set(self.use_quota(quota, kind, amount));
             return true;
@@ -79,7 +80,8 @@ pub(crate) fn start(
     if !context.broker().security().has_quotas() {
         return start(context);
     }
-    let (key, version) = (header.api_key, header.api_version);
+    let key = header.api_key;
+    let version = header.api_version;
     let quota = Rc::new(RequestQuota {
         client_id: header.client_id.as_ref().map(ToString::to_string).unwrap_or_default(),
         is_strict: match key {

@@ -150,7 +150,8 @@ mod tests {
     #[test]
     fn stand_ins_share_the_shards_of_other_zones() {
         let shown = |stand_ins: &[i32]| Vec::from_iter(Shard::all().map(|it| shown_leader(stand_ins, it, 9)));
-        let (two, three) = (shown(&[1, 4]), shown(&[1, 4, 7]));
+        let two = shown(&[1, 4]);
+        let three = shown(&[1, 4, 7]);
         assert!([1, 4, 7].iter().all(|node| three.iter().filter(|it| *it == node).count() > 290));
         assert!(two.iter().zip(&three).all(|(before, after)| before == after || *after == 7));
         assert!([shown(&[]), shown(&[1, 9])].concat().iter().all(|node| *node == 9));

@@ -67,7 +67,8 @@ impl<'a> Cursor<'a> {
 
     /// A variable byte integer of MQTT 5.
     pub(crate) fn varint(&mut self) -> Result<u32, DecodeError> {
-        let (before, number) = (self.0.len(), self.padded_varint()?);
+        let before = self.0.len();
+        let number = self.padded_varint()?;
         if before - self.0.len() > varint_len(number as usize) {
             return Err(malformed("a variable integer has more bytes than it needs"));
         }

@@ -118,7 +118,8 @@ impl<'a> Connect<'a> {
     pub fn decode(packet: &'a [u8]) -> Result<Self, DecodeError> {
         let (version, is_bridge, mut rest) = Self::begin(packet)?;
         check_length(packet, version)?;
-        let (flags, keep_alive) = (rest.u8()?, rest.u16()?);
+        let flags = rest.u8()?;
+        let keep_alive = rest.u16()?;
         let has = |bit: u8| flags & bit != 0;
         if has(1) || (has(0x38) && !has(4)) || (version != Version::V5 && has(0x40) && !has(0x80)) {
             return Err(malformed("the flags of CONNECT are invalid"));
@@ -160,7 +161,8 @@ impl<'a> Connect<'a> {
         let (0x10, mut rest) = split(packet)? else {
             return Err(forbidden("the first packet is not CONNECT"));
         };
-        let (name, level) = (rest.binary()?, rest.u8()?);
+        let name = rest.binary()?;
+        let level = rest.u8()?;
         let version = match (name, level) {
             (b"MQIsdp", 3 | 0x83) => Version::V31,
             (b"MQTT", 4 | 0x84) => Version::V311,
@@ -259,7 +261,8 @@ impl<'a> Iterator for Filters<'a> {
 /// The first byte of a packet, and its body.
 fn split(packet: &[u8]) -> Result<(u8, Cursor<'_>), DecodeError> {
     let mut rest = Cursor(packet);
-    let (first, len) = (rest.u8()?, rest.padded_varint()?);
+    let first = rest.u8()?;
+    let len = rest.padded_varint()?;
     let body = rest.take(len as usize)?;
     rest.end().map(|()| (first, Cursor(body)))
 }

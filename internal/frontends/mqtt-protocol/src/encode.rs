@@ -79,8 +79,8 @@ pub fn connack(
 
 /// PUBACK, PUBREC, PUBREL or PUBCOMP.
 pub fn ack(out: &mut Vec<u8>, version: Version, kind: Ack, id: u16, reason: Reason) {
-    let (first, [high, low]) =
-        ((kind as u8) << 4 | if kind == Ack::PubRel { 2 } else { 0 }, id.to_be_bytes());
+    let first = (kind as u8) << 4 | if kind == Ack::PubRel { 2 } else { 0 };
+    let [high, low] = id.to_be_bytes();
     if version == Version::V5 && reason != Reason::SUCCESS {
         out.extend_from_slice(&[first, 3, high, low, reason.0]);
     } else {
@@ -122,7 +122,8 @@ fn put_packet(out: &mut Vec<u8>, first: u8, parts: &[&[u8]]) {
 
 /// Properties with their length.
 fn property_list(version: Version, properties: &[Property<'_>]) -> Vec<u8> {
-    let (mut list, mut encoded) = (Vec::new(), Vec::new());
+    let mut list = Vec::new();
+    let mut encoded = Vec::new();
     if version == Version::V5 {
         properties.iter().for_each(|property| property.encode(&mut encoded));
         put_varint(&mut list, encoded.len());

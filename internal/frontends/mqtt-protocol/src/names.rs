@@ -65,7 +65,8 @@ pub fn covers(filter: &str, other: &str) -> bool {
 
 /// Whether two filters may match the same name.
 pub fn overlap(one: &str, other: &str) -> bool {
-    let (mut ones, mut others) = (one.split('/'), other.split('/'));
+    let mut ones = one.split('/');
+    let mut others = other.split('/');
     loop {
         match (ones.next(), others.next()) {
             (Some("#"), _) | (_, Some("#")) | (None, None) => {
@@ -114,7 +115,8 @@ pub(crate) mod tests {
 
     #[test]
     fn names_and_filters_are_told_from_other_text() {
-        let (long, deep) = ("a".repeat(NAME_BYTES_MAX + 1), "/".repeat(LEVELS_MAX));
+        let long = "a".repeat(NAME_BYTES_MAX + 1);
+        let deep = "/".repeat(LEVELS_MAX);
         for (text, expected) in [
             ("a/b", (true, true)),
             ("/", (true, true)),

@@ -121,7 +121,9 @@ impl<'a> Properties<'a> {
 
     /// Reads all bytes as properties.
     pub(crate) fn parse(all: Cursor<'a>, allowed: Allowed) -> Result<Self, DecodeError> {
-        let (mut properties, mut rest, mut seen) = (Self::default(), all, Allowed(0));
+        let mut properties = Self::default();
+        let mut rest = all;
+        let mut seen = Allowed(0);
         while let Ok(id) = rest.u8() {
             if !allowed.has(id) {
                 return Err(malformed("a property is unknown, or not allowed in this packet"));

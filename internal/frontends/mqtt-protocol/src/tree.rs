@@ -72,7 +72,8 @@ impl<K: Ord, V> FilterTree<K, V> {
             node = self.nodes.get_mut(key)?;
         }
         let value = node.subscribers.remove(subscriber)?;
-        let (mut levels, mut parent) = (filter.split('/').peekable(), 0);
+        let mut levels = filter.split('/').peekable();
+        let mut parent = 0;
         self.root.uses[kind(levels.peek()?)] -= 1;
         while let Some(level) = levels.next() {
             let key = key(self.key.get_mut(), parent, level);

@@ -68,11 +68,13 @@ impl Decoder {
     /// # Errors
     /// If a frame is invalid, or has text.
     pub fn decode(&mut self, bytes: &mut [u8]) -> Result<usize, DecodeError> {
-        let (mut read, mut written) = (0, 0);
+        let mut read = 0;
+        let mut written = 0;
         while read < bytes.len() && !self.is_closed {
             if self.missing == 0 {
                 self.head[self.head_len] = bytes[read];
-                (self.head_len, read) = (self.head_len + 1, read + 1);
+                self.head_len += 1;
+                read += 1;
                 if !self.begin_frame()? {
                     continue;
                 }
@@ -85,7 +87,8 @@ impl Decoder {
             } else {
                 self.control.extend_from_slice(&bytes[read..end]);
             }
-            (self.missing, read) = (self.missing - (end - read) as u64, end);
+            self.missing -= (end - read) as u64;
+            read = end;
             if self.missing == 0 && self.opcode >= CLOSE {
                 let payload = std::mem::take(&mut self.control);
                 self.ping = (self.opcode == PING).then_some(payload).or(self.ping.take());
@@ -118,13 +121,17 @@ impl Decoder {
         };
         let Some((length, &[a, b, c, d])) = rest.split_at_checked(length_bytes) else { return Ok(false) };
         let len = length.iter().fold(short, |len: u64, byte| len << 8 | u64::from(*byte));
-        let (opcode, is_final) = (first & 0xf, first & 0x80 != 0);
+        let opcode = first & 0xf;
+        let is_final = first & 0x80 != 0;
         match (opcode, self.expects_continuation) {
             (BINARY, false) | (CONTINUATION, true) => self.expects_continuation = !is_final,
             (CLOSE | PING | PONG, _) if is_final && len <= CONTROL_BYTES_MAX => {}
             _ => return Err(forbidden("a WebSocket frame is neither binary data nor a valid control frame")),
         }
-        (self.opcode, self.missing, self.mask, self.head_len) = (opcode, len, [a, b, c, d], 0);
+        self.opcode = opcode;
+        self.missing = len;
+        self.mask = [a, b, c, d];
+        self.head_len = 0;
         Ok(true)
     }
 
@@ -142,7 +149,8 @@ mod tests {
     use super::*;
 
     fn frame(first: u8, payload: &[u8]) -> Vec<u8> {
-        let (mut frame, mask) = (Head::new(0, payload.len()).bytes().to_vec(), [1, 20, 3, 200]);
+        let mut frame = Head::new(0, payload.len()).bytes().to_vec();
+        let mask = [1, 20, 3, 200];
         (frame[0], frame[1]) = (first, frame[1] | 0x80);
         frame.extend(mask);
         frame.extend(payload.iter().zip(mask.iter().cycle()).map(|(byte, mask)| byte ^ mask));
@@ -163,7 +171,8 @@ mod tests {
         ];
         let stream = frames.map(|(first, payload)| frame(first, payload)).concat();
         for step in [1, 2, 3, 7, 4096, stream.len()] {
-            let (mut decoder, mut data) = (Decoder::default(), Vec::new());
+            let mut decoder = Decoder::default();
+            let mut data = Vec::new();
             for piece in stream.clone().chunks_mut(step) {
                 let len = decoder.decode(piece).unwrap();
                 data.extend_from_slice(&piece[..len]);

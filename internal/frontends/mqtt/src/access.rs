@@ -106,8 +106,8 @@ impl Server {
 
 fn audit(is_allowed: bool, client: &Identity, operation: &str, name: &str) -> bool {
     if !is_allowed {
-        let (user, name) =
-            (&client.principal, format!("{MQTT_PREFIX}{}", &name[..name.floor_char_boundary(1000)]));
+        let user = &client.principal;
+        let name = format!("{MQTT_PREFIX}{}", &name[..name.floor_char_boundary(1000)]);
         tracing::info!(target: AUDIT, ?user, peer = &*client.host, operation, resource = "TOPIC", ?name, "denied");
     }
     is_allowed

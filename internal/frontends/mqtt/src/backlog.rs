@@ -218,8 +218,10 @@ mod tests {
     #[test]
     fn no_record_leaves_a_backlog_until_it_is_dropped() {
         for seed in 0..6 {
-            let (random, mut wanted) = (SeededRandom::new(seed), BTreeSet::new());
-            let (mut halves, mut end) = ([Backlog::default(), Backlog::default()], 0);
+            let random = SeededRandom::new(seed);
+            let mut wanted = BTreeSet::new();
+            let mut halves = [Backlog::default(), Backlog::default()];
+            let mut end = 0;
             for _ in 0..5000 {
                 end += 1 + (random.next_u64() % [3, 300, 30_000][seed as usize % 3]) as i64;
                 let location = at(1 + random.next_u64() % 2, end);

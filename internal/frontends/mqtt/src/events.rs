@@ -13,7 +13,8 @@ const WAITING_MAX: usize = 1000;
 impl Server {
     /// Appends the events. They wait if their topic was deleted.
     pub(crate) fn publish_events(&self, events: &mut Vec<Event>) {
-        let (broker, topics) = (self.broker(), self.broker().topics());
+        let broker = self.broker();
+        let topics = self.broker().topics();
         let Some(topic) = topics.named(&broker.settings().mqtt.events_topic) else {
             return events.truncate(WAITING_MAX);
         };

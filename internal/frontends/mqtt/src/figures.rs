@@ -44,7 +44,9 @@ impl Server {
 
     /// Takes the current values, and sends those that have changed.
     pub(crate) fn update_figures(&self, figures: &mut Figures, hub: &mut Hub) {
-        let (metrics, traffic, clients) = (&self.broker().metrics().mqtt, self.traffic(), hub.clients());
+        let metrics = &self.broker().metrics().mqtt;
+        let traffic = self.traffic();
+        let clients = hub.clients();
         figures.clients_max = figures.clients_max.max(hub.connected);
         let gauges = [
             ("clients/connected", hub.connected),

@@ -53,11 +53,13 @@ pub(crate) enum Purpose {
 impl Server {
     /// Follows the routed topics for ever.
     pub(crate) async fn follow(&self) {
-        let (mut changes, mut adoptions) = (self.broker().catalog().topic_changes(), self.term.adoptions());
+        let mut changes = self.broker().catalog().topic_changes();
+        let mut adoptions = self.term.adoptions();
         loop {
             self.find_logs(|_| true);
             let watch = self.network.handle.watch(self.logs.borrow().values());
-            let (mut due, mut failed) = (self.all_logs(), BTreeSet::new());
+            let mut due = self.all_logs();
+            let mut failed = BTreeSet::new();
             let mut retry_at = Instant::now();
             loop {
                 let mut work = WorkSinceYield::default();
@@ -103,8 +105,9 @@ impl Server {
 
     /// Adopts the current partitions of the routed topics. A new one is read from its start if its topic `is_known`.
     pub(crate) fn find_logs(&self, is_known: impl Fn(&str) -> bool) {
-        let (topics, mut logs, mut hub) =
-            (self.broker().topics(), self.logs.borrow_mut(), self.hub.borrow_mut());
+        let topics = self.broker().topics();
+        let mut logs = self.logs.borrow_mut();
+        let mut hub = self.hub.borrow_mut();
         logs.clear();
         for topic in self.route_history.topics().into_iter().filter_map(|name| topics.named(name)) {
             for log in self.term.partitions(topic) {
@@ -189,7 +192,8 @@ impl Server {
                 let (messages, read_to) = read.entry(id).or_insert((VecDeque::new(), next));
                 if *read_to <= next {
                     let Ok(page) = self.read_new(id, next..batch.end.min(stable)).await else { break };
-                    (*messages, *read_to) = (page.items.into(), page.next);
+                    *messages = page.items.into();
+                    *read_to = page.next;
                 }
                 while let Some(message) = messages.pop_front_if(|message| message.location.offset < end) {
                     self.dispatch(message, work).await;
@@ -256,7 +260,8 @@ impl Server {
         purpose: Purpose,
     ) -> Result<Page<Message>, ReadError> {
         let (log, _) = self.log(id).ok_or(ReadError::Deleted)?;
-        let (routes, topic) = (self.route_history.clone(), self.hub.borrow().positions[&id].topic.clone());
+        let routes = self.route_history.clone();
+        let topic = self.hub.borrow().positions[&id].topic.clone();
         let unchecked = match purpose {
             Purpose::Following => Offset(i64::MAX),
             Purpose::Backlog => self.hub.borrow().positions[&id].checked_from,

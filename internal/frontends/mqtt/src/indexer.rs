@@ -50,7 +50,8 @@ impl Server {
             return Ok(());
         }
         let rows = Arc::new(rows);
-        let (copy, most) = (rows.clone(), self.retained_max());
+        let copy = rows.clone();
+        let most = self.retained_max();
         let written = index.run(move |db| db.put_retained(&copy, most)).await;
         let written = written.map(|left_out| left_out.iter().for_each(|topic| self.report_unretained(topic)));
         if written.is_err() {

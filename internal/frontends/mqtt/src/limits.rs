@@ -25,7 +25,8 @@ impl Server {
     }
 
     pub(crate) fn report_unretained(&self, topic: &str) {
-        let (most, topic) = (self.retained_max(), &topic[..topic.floor_char_boundary(200)]);
+        let most = self.retained_max();
+        let topic = &topic[..topic.floor_char_boundary(200)];
         let why =
             format_args!("the limit of {most} is reached ({RETAINED}), so {topic:?} has no retained message");
         self.broker().failures().refused_request("retaining an MQTT message", &why);

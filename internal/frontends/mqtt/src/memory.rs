@@ -50,7 +50,8 @@ impl Memory {
     /// Whether a use may grow by this much.
     pub(crate) fn has_space(&self, kind: Use, more: usize) -> bool {
         let of = |kind: Use| self.0.used[kind as usize].get();
-        let (own, plan) = (of(kind) + more, self.plan());
+        let own = of(kind) + more;
+        let plan = self.plan();
         match kind {
             Use::Clients => own <= plan.clients,
             Use::Index => true,
@@ -92,8 +93,8 @@ pub(crate) struct Charge {
 
 impl Charge {
     pub(crate) fn set(&mut self, bytes: usize) {
-        let (used, bytes) =
-            (&self.memory.0.used[self.kind as usize], u32::try_from(bytes).unwrap_or(u32::MAX));
+        let used = &self.memory.0.used[self.kind as usize];
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
         used.set(used.get() + bytes as usize - self.bytes as usize);
         self.bytes = bytes;
     }

@@ -76,12 +76,14 @@ impl Server {
 
     async fn list_sessions(&self, mut query: SessionQuery, from: String, limit: usize) -> Answer {
         query.search = query.search.map(|search| search.to_lowercase());
-        let (mut items, mut next) = (Vec::new(), Some(from));
+        let mut items = Vec::new();
+        let mut next = Some(from);
         while items.len() < limit
             && let Some(from) = next.take()
         {
             let (mut index, wanted) = (self.index.lock().await, limit - items.len());
-            let (start, selected) = (from.clone(), query.clone());
+            let start = from.clone();
+            let selected = query.clone();
             // The step covers the keys up to `end`.
             let (parked, end) = index
                 .run(move |db| {
@@ -96,7 +98,8 @@ impl Server {
                     Ok((parked, unread.or(end)))
                 })
                 .await?;
-            let (hub, mut found) = (self.hub.borrow(), BTreeMap::new());
+            let hub = self.hub.borrow();
+            let mut found = BTreeMap::new();
             for mut saved in parked.iter().filter_map(|parked| decode(parked, &self.memory)) {
                 hub.parked.complete_backlog(&mut saved);
                 let end_of = |log| hub.positions.get(&log).map_or(Offset::ZERO, |position| position.next);
@@ -118,7 +121,8 @@ impl Server {
     async fn describe_session(&self, name: &SessionName, from: String, limit: usize) -> Answer {
         let id = self.find_session(name).await?;
         let hub = self.hub.borrow();
-        let (session, mut bytes) = (&hub.sessions[id], 0);
+        let session = &hub.sessions[id];
+        let mut bytes = 0;
         let (Ok(first) | Err(first)) = session.find(&from);
         let mut active = session.subscriptions[first..].iter().filter(|it| !it.has_ended);
         let fitting = active.clone().take(limit).take_while(|subscription| {
@@ -190,7 +194,9 @@ impl Server {
             return Err(OperatorError::Invalid(why));
         }
         let filter = if filter == "#" { ALL_TOPICS.into() } else { filter };
-        let (mut items, mut next, mut bytes) = (Vec::new(), Some(from), 0);
+        let mut items = Vec::new();
+        let mut next = Some(from);
+        let mut bytes = 0;
         while items.len() < limit && bytes < PAGE_BYTES && next.is_some() {
             let (mut index, filter, mut limits) =
                 (self.index.lock().await, filter.clone(), ScanLimits::new(limit - items.len()));

@@ -175,7 +175,8 @@ impl Outbox {
     ) -> Result<Commit, Unfit> {
         let now = self.handle.broker().clock().wall();
         let run = with_record(message, key, origin, now, |record| self.push(topic, record))?;
-        let (commit, Order { is_needed, runs }) = (run.commit.clone(), &mut *self.order.borrow_mut());
+        let commit = run.commit.clone();
+        let Order { is_needed, runs } = &mut *self.order.borrow_mut();
         if *is_needed && runs.len() < RUNS_MAX {
             runs.pop_back_if(|last| last.commit.is(&commit));
             runs.push_back(run);
@@ -189,7 +190,8 @@ impl Outbox {
             validator.check_ids(record).map_err(Unfit::Schema)?;
         }
         let partition = partition_for(record.key.unwrap_or_default(), self.term.partitions(topic).len());
-        let (log, mut open) = (self.ids.of(topic.partitions[partition].id()), self.open.borrow_mut());
+        let log = self.ids.of(topic.partitions[partition].id());
+        let mut open = self.open.borrow_mut();
         // Compression can make a batch a little larger.
         let bytes_max = BATCH_BYTES.min(topic.settings.max_message_bytes as usize / 2);
         if open.get(&log).is_some_and(|batch| batch.builder.would_be_size(record) > bytes_max)
@@ -326,7 +328,8 @@ impl Outbox {
     }
 
     fn begin(&self, topic: &Arc<Topic>, partition: usize) -> OpenBatch {
-        let (commit, mut pending) = (Commit::default(), self.pending.borrow_mut());
+        let commit = Commit::default();
+        let mut pending = self.pending.borrow_mut();
         while pending.pop_front_if(|commit| commit.outcome().is_some()).is_some() {}
         pending.push_back(commit.clone());
         self.filled.notify_one();
@@ -340,7 +343,8 @@ impl Outbox {
 
     fn append(&self, OpenBatch { topic, partition, builder, commit }: OpenBatch) {
         // Only a batch without records cannot be built. The writer refuses its empty bytes.
-        let (records, bytes) = (builder.record_count() as i64, builder.build().unwrap_or_default());
+        let records = builder.record_count() as i64;
+        let bytes = builder.build().unwrap_or_default();
         let batch = SealedBatch { topic, partition, bytes, records, commit };
         // The topic may have lost its codec since an earlier batch was queued.
         if !self.queued.borrow().iter().any(|earlier| earlier.topic.id == batch.topic.id) {
@@ -364,8 +368,11 @@ impl Outbox {
         let started = self.term.permit(batch.log()).map(|permit| {
             (permit, prepared.and_then(|it| self.handle.appender().append(it, None, Reach::Led)))
         });
-        let (topic, records, commit) = (batch.topic.name.clone(), batch.records, batch.commit.clone());
-        let (broker, failures) = (self.handle.broker().clone(), self.failures.clone());
+        let topic = batch.topic.name.clone();
+        let records = batch.records;
+        let commit = batch.commit.clone();
+        let broker = self.handle.broker().clone();
+        let failures = self.failures.clone();
         let finished = self.order.borrow().is_needed.then(|| self.finished.clone());
         let mut finishing = Box::pin(unconstrained(async move {
             let appending = async {

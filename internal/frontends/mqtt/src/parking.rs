@@ -130,7 +130,8 @@ pub(crate) async fn read_due(
 
 /// The first of these sessions, each with the records that the index has for its filters.
 pub(crate) fn read_sessions(db: &Database, keys: &[String]) -> rusqlite::Result<Vec<ParkedSession>> {
-    let (mut sessions, memory) = (read_without_matches(db, keys)?, Memory::new(0));
+    let mut sessions = read_without_matches(db, keys)?;
+    let memory = Memory::new(0);
     for parked in &mut sessions {
         let Some(saved) = decode(parked, &memory) else { continue };
         for hash in watched_hashes(&saved.subscriptions) {
@@ -144,7 +145,8 @@ pub(crate) fn read_sessions(db: &Database, keys: &[String]) -> rusqlite::Result<
 
 /// The first of these sessions.
 pub(crate) fn read_without_matches(db: &Database, keys: &[String]) -> rusqlite::Result<Vec<ParkedSession>> {
-    let (mut sessions, mut bytes) = (Vec::new(), 0);
+    let mut sessions = Vec::new();
+    let mut bytes = 0;
     for key in keys {
         let Some(session) = db.session(key)? else { continue };
         bytes += session.bytes();

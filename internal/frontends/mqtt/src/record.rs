@@ -74,10 +74,13 @@ impl Message {
     /// The message of a record. `None` if the record names no valid MQTT topic. Headers that MQTT cannot carry are left out.
     pub(crate) fn of(log: LogId, record: &Record<'_>) -> Option<Self> {
         let payload = record.value.unwrap_or_default();
-        let (mut topic, mut body) = (record.key, Vec::with_capacity(payload.len()));
+        let mut topic = record.key;
+        let mut body = Vec::with_capacity(payload.len());
         // Without a header, the subscription decides the QoS.
-        let (mut qos, mut retain, mut expires, mut origin) =
-            (QoS::ExactlyOnce, false, None, Origin::default());
+        let mut qos = QoS::ExactlyOnce;
+        let mut retain = false;
+        let mut expires = None;
+        let mut origin = Origin::default();
         let mut single: [Option<Property<'_>>; 4] = [None; 4];
         for header in record.headers.clone() {
             let (Some(name), value) = (text(header.key), header.value.unwrap_or_default()) else { continue };
@@ -129,7 +132,9 @@ impl Message {
 
     /// A retained message without properties.
     pub(crate) fn retained(location: Location, topic: &str, qos: QoS, body: &[u8]) -> Self {
-        let (topic, body, origin) = (topic.into(), body.into(), Origin::default());
+        let topic = topic.into();
+        let body = body.into();
+        let origin = Origin::default();
         Self {
             location,
             time: TimestampMs(0),

@@ -58,7 +58,8 @@ impl Server {
                 let mut index = self.index.lock().await;
                 self.index_retained(&mut index).await?;
                 let request = self.hub.borrow().scan_request(refill);
-                let (filters, from) = (request.filters(), request.from.clone());
+                let filters = request.filters();
+                let from = request.from.clone();
                 let pages = index.run(move |db| db.scan_all(&filters, from)).await?;
                 self.hub
                     .borrow_mut()

@@ -14,7 +14,8 @@ impl Server {
     /// A user stays in the list until the end of its sessions is durable.
     pub(crate) async fn end_removed_sessions(&self) -> Result<(), OperatorError> {
         let failed = |error: StateStoreError| OperatorError::Unavailable(error.to_string());
-        let (env, mut outcome) = (self.broker().env(), Ok(()));
+        let env = self.broker().env();
+        let mut outcome = Ok(());
         for user in removed_mqtt_users(env).await.map_err(failed)? {
             let forgotten = match self.end_sessions_of(&user).await? {
                 true => forget_mqtt_user(env, &user).await.map_err(failed),
@@ -27,7 +28,8 @@ impl Server {
 
     /// Returns whether the change is durable.
     async fn end_sessions_of(&self, user: &str) -> Result<bool, IndexError> {
-        let (prefix, mut is_durable) = (format!("{user}\0"), true);
+        let prefix = format!("{user}\0");
+        let mut is_durable = true;
         loop {
             let (mut index, from) = (self.index.lock().await, prefix.clone());
             let parked = index

@@ -44,7 +44,8 @@ pub enum RouteError {
 impl Route {
     /// A route. A level of the filter may be `{NAME}`. That matches like `+`, and the key can use it.
     pub fn new(filter: &str, topic: &str, key: Option<&str>) -> Result<Self, RouteError> {
-        let (given_filter, given_key) = (filter.to_owned(), key.map(str::to_owned));
+        let given_filter = filter.to_owned();
+        let given_key = key.map(str::to_owned);
         let levels = Vec::from_iter(filter.split('/'));
         let names = Vec::from_iter(levels.iter().map(|level| level.strip_prefix('{')?.strip_suffix('}')));
         let filter =

@@ -91,7 +91,8 @@ impl Server {
         Stored { journal, ids, routes, .. }: &Stored,
         term: Rc<Term>,
     ) -> Self {
-        let (broker, settings) = (network.handle.broker(), network.handle.broker().settings());
+        let broker = network.handle.broker();
+        let settings = network.handle.broker().settings();
         let memory = Memory::new(settings.memory.mqtt);
         let packet_bytes_max =
             settings.mqtt.packet_bytes_max.min(settings.batch_bytes_max as usize).min(memory.plan().packet);
@@ -190,7 +191,8 @@ impl Server {
     async fn serve_clients(self: &Rc<Self>, incoming: &mut Incoming<ListenerSecurity>) {
         // Each connection holds a sender: the channel closes when the last connection has ended.
         let (alive, mut ended) = mpsc::channel::<()>(1);
-        let (active, mut stopping) = (&self.broker().metrics().mqtt.active, self.network.stopping.clone());
+        let active = &self.broker().metrics().mqtt.active;
+        let mut stopping = self.network.stopping.clone();
         active.set(1);
         loop {
             let accepted = tokio::select! {

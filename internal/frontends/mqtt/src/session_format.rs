@@ -115,7 +115,8 @@ pub(crate) fn decode_session(key: &str, value: &[u8], memory: &Memory) -> Option
         let counter = |rest: &mut &[u8]| rest.try_get_u64().ok().filter(|number| *number < NUMBER_END);
         saved.session.receipts.next = counter(rest)?;
         let receipts = list(rest, |rest| {
-            let (id, number) = (rest.try_get_u16().ok()?, counter(rest)?);
+            let id = rest.try_get_u16().ok()?;
+            let number = counter(rest)?;
             Some((id, Receipt { number, proof: if flag(rest)? { Proof::Durable } else { Proof::Unknown } }))
         })?;
         saved.session.receipts.open = receipts.into_iter().collect();
@@ -151,8 +152,9 @@ pub(crate) fn decode_subscriptions(value: &[u8]) -> Option<(u64, Vec<Subscriptio
     let rest = &mut value.strip_prefix(&[VERSION])?;
     let token = rest.try_get_u64().ok()?;
     let subscriptions = list(rest, |rest| {
-        let (subscription, number, is_scanning) =
-            (subscription(rest)?, rest.try_get_u32().ok()?, flag(rest)?);
+        let subscription = subscription(rest)?;
+        let number = rest.try_get_u32().ok()?;
+        let is_scanning = flag(rest)?;
         let history = list(rest, |rest| {
             let since = positions(rest)?;
             let mut periods = list(rest, |rest| qos(rest).zip(positions(rest)))?;
@@ -224,7 +226,9 @@ fn owner_entry(Will { owner, .. }: &Will) -> Option<Will> {
 }
 
 fn will(rest: &mut &[u8], key: &Arc<str>) -> Option<Box<Will>> {
-    let (topic, qos, retain) = (text(rest).filter(|it| names::is_name(it))?.into(), qos(rest)?, flag(rest)?);
+    let topic = text(rest).filter(|it| names::is_name(it))?.into();
+    let qos = qos(rest)?;
+    let retain = flag(rest)?;
     let properties = bytes(rest).filter(|it| Properties::of_will(it).is_ok())?.into();
     Some(Box::new(Will {
         topic,
@@ -261,11 +265,13 @@ fn entry(location: Location, id: u16, flags: u8) -> Option<Entry> {
 }
 
 fn queue(rest: &mut &[u8], saved: &mut SavedSession, memory: &Memory) -> Option<()> {
-    let (session, mut last) = (&mut saved.session, Location::NONE);
+    let session = &mut saved.session;
+    let mut last = Location::NONE;
     session.has_stored_parts = true;
     session.queue.last_id = rest.try_get_u16().ok()?;
     let entries = list(rest, |rest| {
-        let (flags, location) = (rest.try_get_u8().ok()?, step(rest, &mut last)?);
+        let flags = rest.try_get_u8().ok()?;
+        let location = step(rest, &mut last)?;
         let id = if flags & HAS_ID == 0 { 0 } else { rest.try_get_u16().ok()? };
         let text = if flags & HAS_TEXT == 0 { "" } else { text(rest)? };
         let (topic, identifier) = match text.split_once(BEFORE_IDENTIFIER) {
@@ -297,7 +303,8 @@ fn queue(rest: &mut &[u8], saved: &mut SavedSession, memory: &Memory) -> Option<
 fn queue_of_version_1(rest: &mut &[u8], saved: &mut SavedSession) -> Option<()> {
     let mut numbers = 0..;
     saved.subscriptions = list(rest, |rest| {
-        let (subscription, since) = (subscription(rest)?, list(rest, location)?);
+        let subscription = subscription(rest)?;
+        let since = list(rest, location)?;
         let history = (!since.is_empty()).then(|| History::since(since.into_iter().collect()));
         Some(Subscription { number: numbers.next()?, history, ..subscription })
     })?;

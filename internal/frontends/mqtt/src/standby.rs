@@ -75,7 +75,8 @@ enum End {
 impl Standby {
     /// Returns when the network stops, or if a task of the server has panicked.
     pub(crate) async fn run(self, mut incoming: Incoming<ListenerSecurity>) {
-        let (broker, mut stopping) = (self.broker().clone(), self.network.stopping.clone());
+        let broker = self.broker().clone();
+        let mut stopping = self.network.stopping.clone();
         let cluster = broker.ownership().peers();
         loop {
             let (term, mut appends) = tokio::select! {
@@ -234,7 +235,8 @@ impl Standby {
 
     /// The topics that the server reads or writes.
     fn topics(&self) -> Vec<Arc<Topic>> {
-        let (topics, mut names) = (self.broker().topics(), self.config.topics(self.broker()));
+        let topics = self.broker().topics();
+        let mut names = self.config.topics(self.broker());
         names.extend_from_slice(&self.saved_topics.borrow());
         let names = names.iter().map(|name| &**name).chain([MQTT_STATE_TOPIC, MQTT_REFUSED_TOPIC]);
         names.filter_map(|name| topics.named(name).cloned()).collect()
@@ -246,7 +248,8 @@ impl Standby {
 
     /// Calls `find` after each change of the cluster or the topics, until it has a result.
     async fn until<T>(&self, cluster: &dyn Cluster, find: impl Fn() -> Option<T>) -> T {
-        let (mut views, mut topics) = (cluster.changes(), self.broker().catalog().topic_changes());
+        let mut views = cluster.changes();
+        let mut topics = self.broker().catalog().topic_changes();
         loop {
             if let Some(found) = find() {
                 return found;

@@ -54,7 +54,8 @@ impl Mqtt {
                 let _ = server.run(stored, calls, &mut incoming).await;
             })?;
         } else {
-            let (gate, leaving) = (Gate::default(), handover.0.subscribe());
+            let gate = Gate::default();
+            let leaving = handover.0.subscribe();
             network.add_behind(Some(&gate.clone()), listeners, Threads::One, move |network, incoming| {
                 Standby { network, config, calls, gate, home, leaving, saved_topics: RefCell::default() }
                     .run(incoming)

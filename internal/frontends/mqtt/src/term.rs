@@ -47,7 +47,8 @@ impl Term {
         cluster: &dyn Cluster,
         shards: &BTreeSet<Shard>,
     ) -> Option<(Self, mpsc::Receiver<()>)> {
-        let (tenures, (appends, ended)) = (tenures(cluster, shards.iter().copied())?, mpsc::channel(1));
+        let tenures = tenures(cluster, shards.iter().copied())?;
+        let (appends, ended) = mpsc::channel(1);
         let rights = Rights::Held(Holdings { tenures, partitions: HashMap::new(), appends }).into();
         Some((Self { rights, ..Self::default() }, ended))
     }

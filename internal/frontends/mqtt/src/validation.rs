@@ -23,7 +23,8 @@ impl Server {
         key: &str,
         message: &Publish<'_>,
     ) -> impl Future<Output = Verdict> + use<> {
-        let (mut copy, now) = (BatchBuilder::new(), self.broker().clock().wall());
+        let mut copy = BatchBuilder::new();
+        let now = self.broker().clock().wall();
         let copied = with_record(message, key, Origin::default(), now, |record| copy.push(record));
         let charge = self.memory.charge(Use::Messages, copy.size());
         let workers = self.broker().workers().clone();

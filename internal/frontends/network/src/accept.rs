@@ -112,8 +112,8 @@ impl<A: Send + Sync + 'static> Acceptor<A> {
         let broker = self.broker.clone();
         let accept = async move |listener: &TcpListener| self.accept(listener, tls.as_ref(), &security).await;
         if let Some(gate) = gate {
-            let (gated, report) =
-                (gate.add(socket)?, move |why: &str| broker.failures().failed("listening", &why));
+            let gated = gate.add(socket)?;
+            let report = move |why: &str| broker.failures().failed("listening", &why);
             return Ok(Box::new(|_| Box::pin(gated.run(accept, report))));
         }
         socket.set_nonblocking(true)?;

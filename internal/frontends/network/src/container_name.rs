@@ -172,7 +172,8 @@ mod tests {
     async fn a_silent_name_server_leaves_the_earlier_result() {
         let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let name = ContainerName::new(silent.local_addr().unwrap(), Vec::new(), Duration::from_millis(10));
-        let (local, peer) = (listener(OWN), PEER.parse().unwrap());
+        let local = listener(OWN);
+        let peer = PEER.parse().unwrap();
         assert_eq!(name.for_peer(local, peer).await, None);
         let expired = LookedUp { name: Some("kafka".into()), at: Instant::now() - RESULT_LIFETIME };
         name.results.lock().insert((local, peer), expired);

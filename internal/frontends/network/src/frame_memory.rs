@@ -191,7 +191,8 @@ impl FrameMemory {
     /// a buffer of [their own](Self::take). While frames wait, such buffers leave half of their pool free, because their
     /// connections may have to wait too.
     pub fn try_read_ahead(&self, needed: usize, usual: usize) -> Option<FrameBuffer> {
-        let (pool, capacity) = (&self.0.small, needed.max(usual));
+        let pool = &self.0.small;
+        let capacity = needed.max(usual);
         if needed <= usual.max(SMALL_BYTES)
             && (!self.is_short() || pool.used() + capacity <= self.0.plan.frames_read_ahead)
             && let Some(reservation) = pool.try_reserve(capacity)
@@ -320,7 +321,8 @@ mod tests {
 
     #[test]
     fn large_records_wait_behind_only_one_of_many_wide_requests() {
-        let (memory, wide) = (smallest(), Content::Control { work: 4 * MIB });
+        let memory = smallest();
+        let wide = Content::Control { work: 4 * MIB };
         let held = take_all(&memory, 200_000, wide);
         let mut fetches = Vec::from_iter((0..100).map(|_| Box::pin(memory.take(200_000, wide))));
         let mut records = pin!(memory.take(5 * MIB, RECORDS));
@@ -349,7 +351,8 @@ mod tests {
     #[test]
     fn large_buffers_are_reused_within_the_budget() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
-        let (_inside, memory) = (runtime.enter(), smallest());
+        let _inside = runtime.enter();
+        let memory = smallest();
         let fill = |len| {
             let mut buffer = poll(pin!(memory.take(len, RECORDS))).unwrap();
             buffer.split(len).freeze().as_ptr()

@@ -215,7 +215,8 @@ impl<'a> Attempt<'a> {
         if correct.lock().contains(&hash) {
             return true;
         }
-        let (password, permit) = (String::from_utf8(password.into()), checks.clone().acquire_owned().await);
+        let password = String::from_utf8(password.into());
+        let permit = checks.clone().acquire_owned().await;
         // Many devices can arrive with one password before its first check has ended.
         if self.repeats(hash) {
             return false;

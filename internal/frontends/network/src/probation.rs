@@ -102,7 +102,8 @@ impl Probations {
 
     /// Begins the probation of a new connection.
     pub fn begin(&self, peer: IpAddr) -> Probation {
-        let (opened_at, evicted) = (Instant::now(), Arc::new(Notify::new()));
+        let opened_at = Instant::now();
+        let evicted = Arc::new(Notify::new());
         let mut ledger = self.ledger.lock();
         let id = ledger.next_id;
         ledger.next_id += 1;

@@ -27,8 +27,8 @@ pub struct RuntimeThread {
 
 impl RuntimeThread {
     pub fn start(name: &str) -> io::Result<Self> {
-        let (runtime, (stop, stopped)) =
-            (Builder::new_current_thread().enable_all().build()?, oneshot::channel());
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let (stop, stopped) = oneshot::channel();
         let handle = runtime.handle().clone();
         let thread = thread::Builder::new().name(name.into()).spawn(move || {
             ottla_budget::forbid_codecs_on_this_thread();

@@ -68,7 +68,8 @@ fn limit_unsent(socket: &TcpStream, bytes: usize) {
         fn setsockopt(socket: c_int, level: c_int, name: c_int, value: *const c_void, len: u32) -> c_int;
     }
     let Ok(bytes @ ..0x40_0000) = c_int::try_from(bytes) else { return };
-    let (value, len) = ((&raw const bytes).cast(), size_of_val(&bytes) as u32);
+    let value = (&raw const bytes).cast();
+    let len = size_of_val(&bytes) as u32;
     // SAFETY: the socket is open, and the option reads one C integer. After a failure, the socket keeps the default.
     unsafe { setsockopt(socket.as_raw_fd(), IPPROTO_TCP, TCP_NOTSENT_LOWAT, value, len) };
 }

@@ -42,7 +42,8 @@ impl SpareBuffers {
 
     /// Takes a buffer of this size, if there is one. Frees others until they fit into `space`.
     pub(crate) fn take(&self, capacity: usize, space: usize) -> Option<BytesMut> {
-        let (mut spares, mut excess) = (self.0.lock(), Vec::new());
+        let mut spares = self.0.lock();
+        let mut excess = Vec::new();
         let at = spares.buffers.iter().rposition(|buffer| buffer.capacity() == capacity);
         let taken = at.map(|at| spares.buffers.remove(at));
         while spares.bytes() > space {

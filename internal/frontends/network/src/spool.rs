@@ -92,7 +92,8 @@ impl Spool {
         // A write beyond the process's limit would end it with a signal.
         let allowed = getrlimit(Resource::Fsize).current.unwrap_or(u64::MAX);
         let len_max = (space.f_bavail.saturating_mul(space.f_frsize) / FREE_SPACE_SHARE).min(allowed);
-        let (mut ranges, mut start) = (self.0.ranges.lock(), 0);
+        let mut ranges = self.0.ranges.lock();
+        let mut start = 0;
         for (used, end) in ranges.iter() {
             if start + len <= *used {
                 break;
@@ -133,7 +134,8 @@ impl Spooled {
     /// # Errors
     /// If the disk is full or fails. The earlier bytes can still be read.
     pub async fn append(&mut self, bytes: Bytes) -> io::Result<()> {
-        let (range, at) = (self.range.clone(), self.len as u64);
+        let range = self.range.clone();
+        let at = self.len as u64;
         let len = bytes.len();
         spawn_blocking(move || range.file.write_all_at(&bytes, range.start + at)).await??;
         self.len += len;

@@ -231,7 +231,8 @@ impl Writer {
         match &self.0 {
             #[cfg(target_os = "linux")]
             Half::Plain(writer) => {
-                let (stream, mut at): (&TcpStream, u64) = (writer.as_ref(), at);
+                let stream: &TcpStream = writer.as_ref();
+                let mut at: u64 = at;
                 let sending = stream.async_io(Interest::WRITABLE, || {
                     Ok(rustix::fs::sendfile(stream, file()?, Some(&mut at), len)?)
                 });
@@ -356,10 +357,12 @@ mod tests {
 
     /// Reads from quick clients, one after another. Returns the sizes of their receive buffers.
     async fn buffers_on(host: Mib) -> Vec<usize> {
-        let (headroom, listener) = (Headroom::default(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let headroom = Headroom::default();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         headroom.watch(Box::new(host));
         headroom.measure();
-        let (mut open, mut buffer) = (Vec::new(), BytesMut::with_capacity(MIB));
+        let mut open = Vec::new();
+        let mut buffer = BytesMut::with_capacity(MIB);
         for _ in 0..CLIENTS {
             let mut client = net::TcpStream::connect(listener.local_addr().unwrap()).unwrap();
             let sending = thread::spawn(move || client.write_all(&vec![0; 8 * MIB]).unwrap());
@@ -378,7 +381,8 @@ mod tests {
     #[tokio::test]
     async fn the_receive_buffers_of_quick_clients_grow_only_as_far_as_the_host_allows() {
         let most = 2 * MIB + CLIENTS * (128 << 10);
-        let (small, large) = (buffers_on(Mib(32)).await, buffers_on(Mib(4096)).await);
+        let small = buffers_on(Mib(32)).await;
+        let large = buffers_on(Mib(4096)).await;
         assert!(small.iter().sum::<usize>() <= most, "{small:?}");
         assert!(large.iter().sum::<usize>() > most, "{large:?}");
     }

@@ -143,7 +143,8 @@ impl Network {
         let first = if threads == Threads::One { self.threads.len() - 1 } else { 0 };
         let mut senders = Vec::new();
         for tasks in &mut self.threads[first..] {
-            let ((sender, handed), serve) = (mpsc::unbounded_channel(), serve.clone());
+            let (sender, handed) = mpsc::unbounded_channel();
+            let serve = serve.clone();
             senders.push(sender);
             tasks.protocols.push(Box::new(move |thread| {
                 let incoming = Incoming { handed, stopping: thread.stopping.clone() };
@@ -151,7 +152,8 @@ impl Network {
             }));
         }
         let waiting = Arc::new(Semaphore::new(self.broker.settings().memory.waiting_connections));
-        let (broker, limits) = (self.broker.clone(), self.limits.clone());
+        let broker = self.broker.clone();
+        let limits = self.limits.clone();
         let acceptor = Arc::new(Acceptor { broker, threads: senders, limits, waiting });
         for listener in listeners {
             self.listeners.push(acceptor.clone().task(listener, gate)?);
@@ -171,8 +173,12 @@ impl Network {
         let passwords = self.passwords;
         let mut threads = Vec::new();
         for (number, tasks) in self.threads.into_iter().enumerate() {
-            let (broker, frames, stopping) = (self.broker.clone(), self.frames.clone(), stopping.clone());
-            let (spool, probations, passwords) = (self.spool.clone(), probations.clone(), passwords.clone());
+            let broker = self.broker.clone();
+            let frames = self.frames.clone();
+            let stopping = stopping.clone();
+            let spool = self.spool.clone();
+            let probations = probations.clone();
+            let passwords = passwords.clone();
             // Without one of its threads, the broker would lose a part of the connections.
             let runtime = Builder::new_current_thread().enable_all().build()?;
             let listeners = listeners.take();

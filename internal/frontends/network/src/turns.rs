@@ -186,7 +186,8 @@ mod tests {
     async fn guess(turns: &Rc<Turns>, user_of: fn(u32) -> String) -> u32 {
         let guesses = Rc::new(std::cell::Cell::new(0));
         for connection in 0..20 {
-            let (turns, guesses) = (turns.clone(), guesses.clone());
+            let turns = turns.clone();
+            let guesses = guesses.clone();
             let peer = format!("2001:db8:0:{connection}::1").parse().unwrap();
             spawn_local(async move {
                 loop {

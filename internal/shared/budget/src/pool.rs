@@ -186,8 +186,10 @@ mod tests {
         let panics = |task: std::pin::Pin<Box<dyn Future<Output = ()> + Send>>| {
             runtime.block_on(runtime.spawn(task)).is_err()
         };
-        let (budget, other) = (Budget::new(1024), Budget::new(1024));
-        let (same, again) = (budget.clone(), budget.clone());
+        let budget = Budget::new(1024);
+        let other = Budget::new(1024);
+        let same = budget.clone();
+        let again = budget.clone();
         assert!(panics(Box::pin(async move { drop((same.try_reserve(1), same.reserve(1).await)) })));
         assert!(!panics(Box::pin(async move { drop((again.try_reserve(1), other.reserve(1).await)) })));
         assert!(!panics(Box::pin(async move {

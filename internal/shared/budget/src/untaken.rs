@@ -39,7 +39,8 @@ impl Untaken {
     }
 
     pub fn add(self: &Arc<Self>, bytes: usize) -> Receipt {
-        let (mut results, entry) = (self.results.lock(), (Instant::now() + AGE_MAX, bytes));
+        let mut results = self.results.lock();
+        let entry = (Instant::now() + AGE_MAX, bytes);
         results.entries.push_back(entry);
         results.bytes += bytes;
         Receipt(self.clone(), entry)
@@ -79,7 +80,8 @@ impl Untaken {
 
 impl Drop for Receipt {
     fn drop(&mut self) {
-        let (untaken, mut results) = (&self.0, self.0.results.lock());
+        let untaken = &self.0;
+        let mut results = self.0.results.lock();
         let Some(at) = results.entries.iter().position(|entry| *entry == self.1) else { return };
         results.bytes -= results.entries.remove(at).map_or(0, |(_, bytes)| bytes);
         if results.bytes <= untaken.bytes_max {

@@ -103,8 +103,8 @@ mod tests {
             (true, true, 1, 0, Some(0), "queue-failing", Fine),
             (true, true, 1, 0, Some(0), "queue-stalled", Fine),
         ] {
-            let (is_reported, has_unlisted) =
-                (&|it: &str| it == code, &|it: &str| code.strip_prefix("more ") == Some(it));
+            let is_reported = &|it: &str| it == code;
+            let has_unlisted = &|it: &str| code.strip_prefix("more ") == Some(it);
             let look = Look { is_queue, is_running, known, uncommitted, limit, is_reported, has_unlisted };
             assert_eq!(
                 judge(&look),

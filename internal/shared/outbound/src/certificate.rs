@@ -217,7 +217,8 @@ fn content(element: &[u8]) -> Option<&[u8]> {
 
 /// The elements of a sequence or a set.
 fn children(element: &[u8]) -> Option<Vec<&[u8]>> {
-    let (mut reader, mut children) = (SliceReader::new(content(element)?).ok()?, Vec::new());
+    let mut reader = SliceReader::new(content(element)?).ok()?;
+    let mut children = Vec::new();
     while !reader.is_finished() {
         children.push(reader.tlv_bytes().ok()?);
     }

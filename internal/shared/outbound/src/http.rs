@@ -200,11 +200,13 @@ impl HttpClient {
     }
 
     async fn exchange(&self, uri: Uri, request: Request<Full<Bytes>>) -> Result<Response, HttpError> {
-        let (deadline, late) = (Instant::now() + self.timeout, |_| HttpError::Timeout(self.timeout));
+        let deadline = Instant::now() + self.timeout;
+        let late = |_| HttpError::Timeout(self.timeout);
         let stream = timeout_at(deadline, self.connect(uri)).await.map_err(late)??;
         let (response, _connection) =
             timeout_at(deadline, Self::send(stream, request)).await.map_err(late)?.map_err(failed)?;
-        let (status, retry_after) = (response.status().as_u16(), retry_after(response.headers()));
+        let status = response.status().as_u16();
+        let retry_after = retry_after(response.headers());
         Ok(Response {
             status,
             retry_after,

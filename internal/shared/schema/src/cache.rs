@@ -67,7 +67,8 @@ mod tests {
 
     #[test]
     fn an_unknown_id_is_asked_for_again_later() {
-        let (mut cache, now) = (Cache::default(), http::now());
+        let mut cache = Cache::default();
+        let now = http::now();
         assert!(cache.get(Id(1), now, || Err(Error::record("unknown"))).is_err());
         assert!(cache.get(Id(1), now + FAILURE_LIFETIME / 2, || Ok((Schema::Json, 0))).is_err());
         assert!(cache.get(Id(1), now + FAILURE_LIFETIME, || Ok((Schema::Json, 0))).is_ok());
@@ -76,7 +77,8 @@ mod tests {
     #[test]
     fn the_size_is_bounded_and_a_schema_in_use_stays() {
         for (bytes, entries) in [(1, ENTRIES_MAX), (BYTES_MAX / 4, 4)] {
-            let (mut cache, now) = (Cache::default(), http::now());
+            let mut cache = Cache::default();
+            let now = http::now();
             for id in 0..1100_u16 {
                 cache.get(Id(id.into()), now, || Ok((Schema::Json, bytes))).unwrap();
                 cache.get(Id(0), now, || panic!("evicted")).unwrap();

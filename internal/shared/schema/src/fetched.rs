@@ -39,7 +39,8 @@ impl Schema {
         choice: &ProtobufChoice,
         bytes_max: usize,
     ) -> Result<Decoded, Error> {
-        let (id, payload) = (framed.name, framed.payload());
+        let id = framed.name;
+        let payload = framed.payload();
         let mut json = Json::for_payload(&payload, bytes_max);
         let (format, decoded) = match self {
             Self::Avro(schema) => (Format::Avro, avro::decode(schema, &payload, &mut json).map(|()| None)),

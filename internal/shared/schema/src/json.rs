@@ -98,7 +98,9 @@ impl Json {
     pub fn document(&mut self, bytes: &[u8]) -> Result<(), Invalid> {
         let text = utf8(bytes)?;
         serde_json::from_str::<IgnoredAny>(text).map_err(|error| format!("it is not JSON: {error}"))?;
-        let (mut in_string, mut is_escaped, mut start) = (false, false, 0);
+        let mut in_string = false;
+        let mut is_escaped = false;
+        let mut start = 0;
         for (at, char) in text.char_indices() {
             if is_unprintable(char) || (char == ' ' && !in_string) {
                 self.raw(&text[start..at])?;
@@ -137,7 +139,8 @@ impl Write for Json {
 
 /// Removes the white space from valid JSON.
 pub(crate) fn compact(text: &str) -> String {
-    let (mut in_string, mut is_escaped) = (false, false);
+    let mut in_string = false;
+    let mut is_escaped = false;
     let mut text = text.to_owned();
     text.retain(|char| {
         in_string ^= char == '"' && !is_escaped;
@@ -150,7 +153,8 @@ pub(crate) fn compact(text: &str) -> String {
 
 /// Adds to each byte of JSON whether it is in a string.
 pub(crate) fn mark_strings(json: impl Iterator<Item = u8>) -> impl Iterator<Item = (u8, bool)> {
-    let (mut in_string, mut is_escaped) = (false, false);
+    let mut in_string = false;
+    let mut is_escaped = false;
     json.map(move |byte| {
         in_string ^= byte == b'"' && !is_escaped;
         is_escaped = byte == b'\\' && !is_escaped;

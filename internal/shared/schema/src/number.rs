@@ -21,7 +21,8 @@ fn whole_decimal(text: &str) -> Option<i128> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let (digits, exponent) = ([whole, fraction].concat(), exponent.parse::<i32>().ok()?);
+    let digits = [whole, fraction].concat();
+    let exponent = exponent.parse::<i32>().ok()?;
     if digits.is_empty() || !digits.bytes().all(|it| it.is_ascii_digit()) {
         return None;
     }

@@ -49,7 +49,8 @@ impl Sources {
         let mut found = root.references.filter(|_| format != "JSON").unwrap_or_default();
         let mut sources =
             Self { format, bytes: root.schema.len(), root: root.schema, references: Vec::new() };
-        let (mut seen, mut queue) = (HashSet::new(), Vec::new());
+        let mut seen = HashSet::new();
+        let mut queue = Vec::new();
         loop {
             found.retain(|it| seen.insert(it.clone()));
             sources.bytes += found.iter().map(|it| it.subject.len()).sum::<usize>();

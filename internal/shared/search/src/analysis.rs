@@ -187,7 +187,8 @@ impl Sizes {
     }
 
     fn report(&self) -> Option<SizeReport> {
-        let ((min, max), total) = (self.extremes?, self.counts.values().sum::<u64>());
+        let (min, max) = self.extremes?;
+        let total = self.counts.values().sum::<u64>();
         let percentile = |percent: u64| {
             let mut seen = 0;
             let found = self.counts.iter().find(|(_, count)| {

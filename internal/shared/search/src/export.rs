@@ -118,7 +118,8 @@ impl<'a, W> Cell<'a, W> {
 
 impl<W: Write> Write for Cell<'_, W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let (text, mut written) = (str::from_utf8(bytes).map_err(io::Error::other)?, 0);
+        let text = str::from_utf8(bytes).map_err(io::Error::other)?;
+        let mut written = 0;
         for (at, letter) in text.char_indices() {
             let is_formula = self.could_start_formula && "=+-@＝＋－＠".contains(letter);
             self.is_guarded |= is_formula;

@@ -144,7 +144,8 @@ impl Pattern {
 
     /// The bytes as people read them, if that can differ. Each further text has one more layer of escapes replaced.
     fn unescaped(&self, bytes: &[u8], is_json: bool, host: &mut impl Host) -> Vec<Vec<u8>> {
-        let (mut layers, mut memory) = (Vec::<Vec<u8>>::new(), 0);
+        let mut layers = Vec::<Vec<u8>>::new();
+        let mut memory = 0;
         while layers.len() < LAYERS_MAX {
             let (source, is_whole) = layers.last().map_or((bytes, is_json), |it| (&it[..], false));
             let is_spaced = self.is_spaced && is_whole;
@@ -288,7 +289,9 @@ fn loosened(text: &str) -> String {
     if !text.contains(['"', '{', '[']) {
         return regex_syntax::escape(text);
     }
-    let (mut source, mut previous, mut rest) = (String::new(), None, text);
+    let mut source = String::new();
+    let mut previous = None;
+    let mut rest = text;
     while let Some(letter) = rest.trim_ascii_start().chars().next() {
         let (space, after) = rest.split_at(rest.len() - rest.trim_ascii_start().len());
         let is_at_punctuation = matches!(previous, Some('{' | '[' | ',' | ':')) || "}],:".contains(letter);
@@ -299,7 +302,8 @@ fn loosened(text: &str) -> String {
             Some(_) => source.push_str(space),
         }
         regex_syntax::escape_into(letter.encode_utf8(&mut [0; 4]), &mut source);
-        (previous, rest) = (Some(letter), &after[letter.len_utf8()..]);
+        previous = Some(letter);
+        rest = &after[letter.len_utf8()..];
     }
     source
 }

@@ -127,8 +127,8 @@ fn a_filter_reports_json_that_it_cannot_parse() {
         }
     }
     let outcome = |filter: &str, value: &[u8]| {
-        let (mut query, mut host) =
-            (Query { filter: filter.parse().ok(), ..Query::default() }, Reported(false));
+        let mut query = Query { filter: filter.parse().ok(), ..Query::default() };
+        let mut host = Reported(false);
         (query.matches(&record("", value), &mut host), host.0)
     };
     let deep = "[".repeat(500) + &"]".repeat(500);

@@ -35,7 +35,8 @@ pub(crate) fn of(json: &[u8], is_spaced: bool) -> Vec<u8> {
 
 /// Moves ascending positions in the result of [`of`] to the same places in the JSON.
 pub(crate) fn trace_back<'a>(json: &[u8], is_spaced: bool, positions: impl Iterator<Item = &'a mut usize>) {
-    let (mut positions, mut start) = (positions.peekable(), 0);
+    let mut positions = positions.peekable();
+    let mut start = 0;
     for piece in pieces(json, is_spaced) {
         let end = start + bytes_of(json, &piece, &mut [0; 4]).len();
         while let Some(position) = positions.next_if(|it| **it < end) {
@@ -55,7 +56,9 @@ fn bytes_of<'a>(json: &'a [u8], (range, replacement): &Piece, buffer: &'a mut [u
 }
 
 fn pieces(json: &[u8], is_spaced: bool) -> impl Iterator<Item = Piece> {
-    let (mut at, mut is_in_string, mut wants_space) = (0, false, false);
+    let mut at = 0;
+    let mut is_in_string = false;
+    let mut wants_space = false;
     iter::from_fn(move || {
         let rest = json.get(at..).filter(|it| !it.is_empty())?;
         let (len, replacement) = if std::mem::take(&mut wants_space) {

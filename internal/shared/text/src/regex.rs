@@ -6,7 +6,8 @@ pub const LARGE_CLASSES_MAX: usize = 256;
 /// An upper bound for the classes that have many Unicode characters. A negation and a range beyond ASCII count, because ignoring
 /// case adds their letters one by one.
 pub fn large_classes(source: &str) -> usize {
-    let (mut rest, mut count) = (source.as_bytes(), 0);
+    let mut rest = source.as_bytes();
+    let mut count = 0;
     while let Some(first) = rest.split_off_first() {
         count += usize::from(match (first, rest) {
             (b'\\', _) => rest.split_off_first().is_some_and(|letter| b"pPwWDS".contains(letter)),

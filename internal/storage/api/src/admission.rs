@@ -34,7 +34,8 @@ impl Admission {
 
     /// The error with which a log refuses this batch, if it does.
     pub fn append_error(self, header: &BatchHeader) -> Option<AppendError> {
-        let (producer, got) = (header.producer_id.0, header.producer_epoch);
+        let producer = header.producer_id.0;
+        let got = header.producer_epoch;
         match self {
             Self::Admitted => None,
             Self::Fenced(current) => Some(AppendError::StaleProducerEpoch { producer, current, got }),

@@ -55,7 +55,8 @@ pub async fn probe_bucket(objects: &dyn Objects) -> Result<StoreFacts, ObjectErr
 
 /// The timed upload has a key of its own, because some stores delay a second write to a key.
 async fn write_and_read(objects: &dyn Objects, keys: &[String; 2]) -> Result<StoreFacts, ObjectError> {
-    let ([created, uploaded], small) = (keys, Bytes::from_static(b"test"));
+    let [created, uploaded] = keys;
+    let small = Bytes::from_static(b"test");
     let create = || objects.create(created, small.clone());
     let has_conditions =
         call(&create).await? != Creation::Unsupported && call(&create).await? == Creation::Exists;

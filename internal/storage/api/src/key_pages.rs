@@ -37,7 +37,8 @@ where
     if !matches!(page.more, MoreKeys::Anywhere(_)) {
         return Ok(page);
     }
-    let (mut keys, mut more) = (BTreeSet::default(), MoreKeys::None);
+    let mut keys = BTreeSet::default();
+    let mut more = MoreKeys::None;
     let mut last_of_first_pass: Option<String> = None;
     loop {
         let is_wanted = |key: &String| last_of_first_pass.as_ref().is_none_or(|last| key <= last);

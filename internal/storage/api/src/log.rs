@@ -138,7 +138,8 @@ impl Produced {
     /// # Errors
     /// [`AppendError::TooLarge`].
     pub fn check_size(&self, limit: usize) -> Result<(), AppendError> {
-        let (bytes, limit) = (self.bytes.len(), if self.order_view.is_some() { limit / 2 } else { limit });
+        let bytes = self.bytes.len();
+        let limit = if self.order_view.is_some() { limit / 2 } else { limit };
         if bytes > limit { Err(AppendError::TooLarge { bytes, limit }) } else { Ok(()) }
     }
 }

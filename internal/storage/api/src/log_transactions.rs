@@ -117,7 +117,8 @@ impl AbortedSearch {
 
     /// Takes the result of the same search on another broker.
     pub fn complete(&mut self, end: Offset, found: Vec<(Offset, ProducerId)>) {
-        (self.range.end, self.found) = (end, found.into());
+        self.range.end = end;
+        self.found = found.into();
     }
 
     /// Considers these transactions, which are sorted by their markers. Breaks if no later one can matter.

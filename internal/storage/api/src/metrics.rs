@@ -71,13 +71,16 @@ impl Histogram {
 
     /// Estimates the duration that this fraction does not exceed, up to the last bound. `None` without durations.
     pub fn quantile_ms(&self, fraction: f64) -> Option<f64> {
-        let (mut rank, mut lower) = (self.counts.iter().sum::<u64>() as f64 * fraction, 0.0);
+        let mut rank = self.counts.iter().sum::<u64>() as f64 * fraction;
+        let mut lower = 0.0;
         for (bound, count) in Self::BOUNDS_MICROS.into_iter().zip(self.counts) {
-            let (upper, count) = (f64::from(bound) / 1e3, count as f64);
+            let upper = f64::from(bound) / 1e3;
+            let count = count as f64;
             if rank <= count {
                 return (count > 0.0).then(|| lower + (upper - lower) * rank / count);
             }
-            (rank, lower) = (rank - count, upper);
+            rank -= count;
+            lower = upper;
         }
         Some(lower)
     }

@@ -76,7 +76,9 @@ mod tests {
 
     #[test]
     fn a_seed_gives_its_sequence_again() {
-        let (a, b, c) = (SeededRandom::new(1), SeededRandom::new(1), SeededRandom::new(2));
+        let a = SeededRandom::new(1);
+        let b = SeededRandom::new(1);
+        let c = SeededRandom::new(2);
         assert_eq!(a.next_16(), b.next_16());
         assert_ne!(a.next_u64(), c.next_u64());
     }

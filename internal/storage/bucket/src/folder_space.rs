@@ -42,7 +42,9 @@ pub(crate) fn watch(
     interval: Duration,
 ) {
     let Some(folder) = bucket_folder(bucket.url()).map(PathBuf::from) else { return };
-    let (url, data, table) = (bucket.url().to_owned(), data.to_owned(), conditions.clone());
+    let url = bucket.url().to_owned();
+    let data = data.to_owned();
+    let table = conditions.clone();
     let measure = Arc::new(move || match disk.space(&folder) {
         // The data directory has its own conditions.
         Ok(_) if shares_file_system(&data, &url) => table.set(&ALMOST_FULL, Vec::new()),

@@ -50,7 +50,8 @@ fn work(store: &Store, steps: Range<i64>, seconds: u64) {
 /// Restores a state between two changes of `work`. Returns how many steps are complete.
 fn restored_steps(machine: &Machine, target: Target) -> i64 {
     let restored = machine.restore(target).unwrap();
-    let (records, queue) = (restored.values(LOG), restored.log(QUEUE).bounds());
+    let records = restored.values(LOG);
+    let queue = restored.log(QUEUE).bounds();
     assert!(records == values(0..records.len() as i64));
     let topics = block_on(restored.storage.topics().load()).unwrap();
     let steps =

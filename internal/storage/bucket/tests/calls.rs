@@ -33,7 +33,8 @@ fn content(len: usize) -> Bytes {
 }
 
 fn read_all(bucket: &Bucket, keys: &[String]) -> Vec<Result<Bytes, BucketError>> {
-    let (mut objects, mut bytes) = (Vec::new(), Vec::new());
+    let mut objects = Vec::new();
+    let mut bytes = Vec::new();
     for chunk in bucket.read_all(keys.iter().cloned()) {
         bytes.extend_from_slice(chunk.as_ref().map_or(&[], |chunk| &chunk.bytes));
         if chunk.as_ref().map_or(true, |chunk| chunk.is_last) {
@@ -137,10 +138,12 @@ fn changed_truncated_and_misplaced_bytes_are_damage() {
 #[test]
 fn a_hanging_call_ends_and_delays_no_other() {
     simulate(2, |_| {
-        let (store, clock) = (SimBucket::default(), SystemClock::new());
+        let store = SimBucket::default();
+        let clock = SystemClock::new();
         let bucket = simulated(&store);
         store.stall(Some("slow"));
-        let (child, sibling) = (bucket.child(), bucket.child());
+        let child = bucket.child();
+        let sibling = bucket.child();
         let [first, second] = [&child, &sibling].map(|handle| handle.start_read("slow", 0..1));
         bucket.write("quick", content(1)).unwrap();
         child.cancel();

@@ -72,7 +72,8 @@ impl Directory {
 }
 
 fn claimed() -> (SimBucket, Bucket, Directory, Claim) {
-    let (store, dir) = (SimBucket::default(), Directory::new());
+    let store = SimBucket::default();
+    let dir = Directory::new();
     let bucket = simulated(&store);
     let claim = dir.start(&bucket).unwrap();
     (store, bucket, dir, claim)
@@ -81,7 +82,8 @@ fn claimed() -> (SimBucket, Bucket, Directory, Claim) {
 #[test]
 fn only_a_takeover_replaces_a_broker() {
     let (store, bucket, first, claim) = claimed();
-    let (second, puts) = (Directory::new(), store.requests(BucketCall::Put));
+    let second = Directory::new();
+    let puts = store.requests(BucketCall::Put);
     assert_refused!(second.start(&bucket), InUse);
     assert_eq!(store.requests(BucketCall::Put), puts);
     assert_eq!(second.take_over(&bucket).unwrap().number(), 2);
@@ -96,7 +98,8 @@ fn one_of_several_new_brokers_wins_a_faulty_bucket_and_keeps_it() {
         let store = SimBucket::new(seed);
         store.set_faults(50);
         let run = || {
-            let (dir, bucket) = (Directory::new(), simulated(&store));
+            let dir = Directory::new();
+            let bucket = simulated(&store);
             let results = Vec::from_iter((0..60).map(|_| dir.start(&bucket)));
             let has_won = results.iter().any(Result::is_ok);
             assert_ne!(has_won, results.iter().any(|it| it.as_ref().is_err_and(ClaimError::is_fatal)));
@@ -178,7 +181,8 @@ fn the_bucket_of_a_cluster_is_refused() {
 
 #[test]
 fn a_store_without_conditional_writes_needs_consent() {
-    let (store, dir) = (SimBucket::default(), Directory::new());
+    let store = SimBucket::default();
+    let dir = Directory::new();
     store.ignore_conditions();
     assert_refused!(dir.start(&simulated(&store)), Unfenced);
     let options = BucketOptions { trusts_create: true, ..BucketOptions::new("sim://bucket", 0) };
@@ -212,7 +216,8 @@ fn a_directory_that_has_lost_its_data_does_not_continue_the_copy() {
 
 #[test]
 fn a_folder_that_is_not_mounted_is_an_outage() {
-    let (root, dir) = (tempfile::tempdir().unwrap(), Directory::new());
+    let root = tempfile::tempdir().unwrap();
+    let dir = Directory::new();
     let [mount, away] = ["mount", "away"].map(|name| root.path().join(name));
     let bucket = folder(&mount);
     assert!(dir.check(&bucket).unwrap_err().to_string().contains("is mounted"));
@@ -250,7 +255,8 @@ fn a_folder_and_the_data_directory_are_not_inside_each_other() {
 fn a_snapshot_does_not_continue_after_later_cuts() {
     simulate(1, |_| {
         let machine = Machine::new(0);
-        let (store, path) = (machine.open(), machine.path().join(BUCKET_FILE));
+        let store = machine.open();
+        let path = machine.path().join(BUCKET_FILE);
         let snapshot = fs::read(&path).unwrap();
         store.create(1);
         store.close();
@@ -264,7 +270,8 @@ fn a_broker_that_loses_its_bucket_says_so_and_keeps_its_records() {
     simulate(1, |seed| {
         let mut machine = Machine::new(seed);
         machine.copy.interval = Duration::from_secs(5);
-        let (store, clone) = (machine.open(), Directory::new());
+        let store = machine.open();
+        let clone = Directory::new();
         let log = store.create(1);
         store.cut();
         clone.set_note(&fs::read(machine.path().join(BUCKET_FILE)).unwrap());
@@ -348,7 +355,8 @@ fn a_directory_takes_its_bucket_back_although_the_clone_has_deleted_its_objects(
 fn a_snapshot_that_takes_its_bucket_back_gets_the_precautions_of_a_restore() {
     simulate(1, |seed| {
         let machine = Machine::new(seed);
-        let (store, path) = (machine.open(), machine.path().join(BUCKET_FILE));
+        let store = machine.open();
+        let path = machine.path().join(BUCKET_FILE);
         store.cut();
         let snapshot = fs::read(&path).unwrap();
         store.create(1);
@@ -470,7 +478,8 @@ fn only_a_start_after_a_crash_waits_for_a_clone_even_if_it_crashes_meanwhile() {
     simulate(1, |seed| {
         let machine = Machine { copy: CopyOptions::default(), ..Machine::new(seed) };
         let seconds_to_cut = |end: fn(Store)| {
-            let (began, store) = (machine.clock.monotonic(), machine.open());
+            let began = machine.clock.monotonic();
+            let store = machine.open();
             let seconds = (machine.clock.monotonic() - began).as_secs();
             end(store);
             seconds
@@ -585,8 +594,8 @@ fn a_directory_leaves_its_bucket_and_fills_another() {
             machine.settings.tiering =
                 is_tiered.then(|| Tiering { local_bytes: Some(0), ..Tiering::default() });
             let store = machine.open();
-            let (log, values) =
-                (store.create(1), Vec::from_iter((0..20).map(|number| format!("{number:10000}"))));
+            let log = store.create(1);
+            let values = Vec::from_iter((0..20).map(|number| format!("{number:10000}")));
             for value in &values {
                 store.append(log, value);
             }

@@ -193,7 +193,8 @@ fn each_cut_through_a_faulty_bucket_continues_the_one_before() {
         let mut machine = with_defaults(seed);
         machine.copy.base_bytes = 400_000;
         let store = machine.open();
-        let (log, first) = (store.create(1), store.cut());
+        let log = store.create(1);
+        let first = store.cut();
         machine.sim.set_faults(45);
         let values =
             Vec::from_iter((0..24).map(|number| format!("{number:4}").repeat(number % 4 * 12_000 + 1)));
@@ -250,7 +251,8 @@ fn a_missing_head_stops_only_the_moments_that_need_it() {
                 store.base();
             }
         }
-        let (bucket, keys) = (machine.bucket(), machine.sim.keys());
+        let bucket = machine.bucket();
+        let keys = machine.sim.keys();
         let all = cuts::all_cuts(&bucket).unwrap();
         let [.., before, _, base, _, last] = &all[..] else { panic!("{all:?}") };
         let find = |target| Chain::find(&bucket, target).map(|chain| chain.last().id);

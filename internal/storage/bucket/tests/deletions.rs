@@ -12,7 +12,8 @@ use crate::harness::{Machine, block_on, pass_seconds};
 #[test]
 fn a_deletion_is_listed_despite_a_crash_until_its_last_moment_expires() {
     simulate(1, |seed| {
-        let (machine, topic) = (Machine::new(seed), conformance::topic(1, 1));
+        let machine = Machine::new(seed);
+        let topic = conformance::topic(1, 1);
         let store = machine.open();
         let log = store.create(1);
         store.append(log, "a");

@@ -67,7 +67,8 @@ impl Machine {
     }
 
     pub fn with(sim: SimBucket) -> Self {
-        let (dir, never) = (scratch_dir(), Duration::from_hours(10_000));
+        let dir = scratch_dir();
+        let never = Duration::from_hours(10_000);
         Self {
             disk: Arc::new(RealDisk::probe(dir.path()).unwrap()),
             dir: Arc::new(dir),
@@ -158,7 +159,8 @@ impl Machine {
 
     /// Makes an independent copy on another machine, and starts it.
     pub fn restore(&self, target: Target) -> Result<Store, RestoreError> {
-        let (other, options) = (self.other(), RestoreOptions { target, ..RestoreOptions::default() });
+        let other = self.other();
+        let options = RestoreOptions { target, ..RestoreOptions::default() };
         restore::copy_to(&other.environment(), other.path(), &other.bucket(), &options)?;
         Ok(other.open_without_bucket())
     }
@@ -222,11 +224,12 @@ impl Store {
     }
 
     pub fn try_values(&self, log: LogId) -> Result<Vec<String>, ReadError> {
-        let (log, mut values) = (self.log(log), Vec::new());
+        let log = self.log(log);
+        let mut values = Vec::new();
         let mut offset = log.bounds().log_start;
         while offset < log.bounds().high_watermark {
-            let (read, before) =
-                (block_on(conformance::read(log.clone(), ReadRequest::new(offset, 1 << 20)))?, offset);
+            let read = block_on(conformance::read(log.clone(), ReadRequest::new(offset, 1 << 20)))?;
+            let before = offset;
             for batch in Batches::new(conformance::bytes(&read)).map_while(Result::ok) {
                 batch.check_crc().unwrap();
                 // A repair ends a log with a marker of no producer.

@@ -35,7 +35,8 @@ fn assert_healed(machine: &Machine, store: &Store, log: LogId, end: i64) {
 fn a_read_has_one_piece_of_the_active_segment_healed_after_an_outage() {
     simulate(2, |seed| {
         let mut machine = Machine::new(seed);
-        (machine.settings.segment_bytes, machine.options.run_bytes) = (8 << 20, 16 << 10);
+        machine.settings.segment_bytes = 8 << 20;
+        machine.options.run_bytes = 16 << 10;
         let (store, log) = copied(&machine);
         store.close();
         let store = machine.open();

@@ -64,7 +64,8 @@ fn cuts_go_on_through_crashes_stops_and_a_takeover_without_any_base() {
         assert_eq!(machine.restore(Target::Newest).unwrap().values(other), ["other"]);
         assert_eq!(keys(&machine, "bases"), bases);
 
-        let (bucket, scratch) = (machine.other().bucket(), scratch_dir());
+        let bucket = machine.other().bucket();
+        let scratch = scratch_dir();
         restore::check(&bucket, scratch.path(), &Progress::default(), &mut |problem| panic!("{problem}"))
             .unwrap();
         let moments = cuts::all_cuts(&bucket).unwrap();
@@ -123,7 +124,8 @@ fn a_head_that_arrives_after_the_link_is_ignored() {
     simulate(1, |seed| {
         for folder in ["cuts", "bases"] {
             let (machine, store, log) = first_run(seed);
-            let (early, before) = (Machine::with(machine.sim.snapshot()), machine.sim.keys());
+            let early = Machine::with(machine.sim.snapshot());
+            let before = machine.sim.keys();
             store.append(log, "lost");
             if folder == "bases" {
                 store.base();
@@ -197,7 +199,8 @@ fn a_directory_that_cannot_prove_what_the_bucket_has_waits_for_its_base() {
 fn other_records_at_copied_offsets_prevent_a_link() {
     simulate(1, |seed| {
         let (machine, store, log) = first_run(seed);
-        let (earlier, twin) = (store.cut(), machine.other());
+        let earlier = store.cut();
+        let twin = machine.other();
         store.append(log, "copied");
         store.close();
         // The directory goes back by one record, as a repair might leave it, and reuses that offset.

@@ -52,7 +52,8 @@ struct Run<'a> {
 
 impl<'a> Run<'a> {
     fn start(machine: &'a Machine, claim: u64) -> Self {
-        let (store, bucket) = (machine.open_without_bucket(), machine.bucket());
+        let store = machine.open_without_bucket();
+        let bucket = machine.bucket();
         if claim == 1 {
             assert_eq!(store.create(1), LOG);
         }
@@ -106,7 +107,8 @@ impl<'a> Run<'a> {
         assert_eq!(self.pieces.damaged_files().unwrap(), []);
         assert!(!self.rows().is_empty());
         for CatalogFile { name, .. } in self.rows() {
-            let (local, copy) = (fs::read(name.path(self.machine.path())).unwrap(), self.copy_of(name));
+            let local = fs::read(name.path(self.machine.path())).unwrap();
+            let copy = self.copy_of(name);
             assert!(
                 local.strip_prefix(&*copy).is_some_and(|padding| padding.iter().all(|it| *it == 0)),
                 "{name}"
@@ -124,7 +126,8 @@ fn fill(store: &Store, log: LogId, numbers: Range<usize>) {
 }
 
 pub fn abort_a_record(store: &Store) {
-    let (producer, timestamp) = (ProducerInstance::new(1, 0), store.storage.logs().time().wall());
+    let producer = ProducerInstance::new(1, 0);
+    let timestamp = store.storage.logs().time().wall();
     let mut builder = BatchBuilder::new().producer(producer.id, producer.epoch, Sequence(0)).transactional();
     builder.push(&NewRecord { timestamp, key: Some(b"0"), ..NewRecord::default() }).unwrap();
     store.try_append(LOG, builder.build().unwrap()).unwrap();
@@ -315,7 +318,8 @@ fn a_rewind_undoes_later_uploads_and_only_confirmed_files_become_remote() {
         let machine = Machine::new(seed);
         let run = Run::start(&machine, 1);
         fill(&run.store, LOG, 0..20);
-        let (base, rows) = (run.base(), run.rows());
+        let base = run.base();
+        let rows = run.rows();
         let copies = || Vec::from_iter(rows.iter().map(|it| run.copy_of(it.name)));
         let before = copies();
         run.store.delete_records(LOG, Offset(10));
@@ -336,7 +340,8 @@ fn a_rewind_undoes_later_uploads_and_only_confirmed_files_become_remote() {
 fn a_repair_mends_a_catalog_that_has_lost_rows() {
     for (table, condition) in [("files", "number = 0"), ("pieces", "file = 1"), ("objects", "object = 1")] {
         let machine = Machine::new(1);
-        let (run, path) = (Run::start(&machine, 1), machine.path().join(STATE_FILE));
+        let run = Run::start(&machine, 1);
+        let path = machine.path().join(STATE_FILE);
         fill(&run.store, LOG, 0..20);
         run.base();
         drop(run);
@@ -392,7 +397,9 @@ fn slow_bases_end_beside_producers_retention_sorting_and_the_cleaner() {
     simulate(3, |seed| {
         let mut machine = Machine::new(seed);
         machine.options.sorting = if seed % 3 == 0 { Sorting::ByLoad } else { Sorting::Random };
-        let (store, is_done, plain) = (machine.open(), AtomicBool::new(false), machine.settings.clone());
+        let store = machine.open();
+        let is_done = AtomicBool::new(false);
+        let plain = machine.settings.clone();
         let logs = [1, 2, 3].map(|number| store.create(number));
         store.storage.open_log(logs[1], LogSettings { retention_bytes: Some(50_000), ..plain.clone() });
         store.storage.open_log(logs[2], LogSettings { compaction: Some(EAGER), ..plain });

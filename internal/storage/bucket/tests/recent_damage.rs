@@ -344,7 +344,8 @@ fn removing_the_files_of_a_running_broker_never_harms_the_copy() {
             if seed % 2 == 0 {
                 machine.options.max_open_files = NonZeroUsize::new(1024).unwrap();
             }
-            let (store, dir) = (start(&machine), machine.path().join(removed.trim_end_matches('*')));
+            let store = start(&machine);
+            let dir = machine.path().join(removed.trim_end_matches('*'));
             for path in fs::read_dir(&dir).into_iter().flatten().map(|it| it.unwrap().path()) {
                 fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path)).unwrap();
             }
@@ -424,7 +425,8 @@ fn a_check_finds_damage_in_the_sealed_files_after_remote_ones() {
         drop(machine.try_open(Some(Target::Newest)).unwrap());
         let summary = inspect::check(machine.path(), &mut |problem| panic!("{problem}")).unwrap();
         assert!(summary.remote_files > 0 && (91..100).contains(&summary.unsorted), "{summary}");
-        let ((path, at), mut found) = (find_in_wal(&machine, 70), Vec::new());
+        let (path, at) = find_in_wal(&machine, 70);
+        let mut found = Vec::new();
         change(&path, |bytes| bytes[at] ^= 1);
         inspect::check(machine.path(), &mut |problem| found.push(problem.what.clone())).unwrap();
         assert!(matches!(&found[..], [what] if what.starts_with("offsets 70 to 70 ")), "{found:?}");

@@ -115,7 +115,8 @@ fn a_hanging_bucket_delays_no_start_no_local_read_and_no_retention() {
         fill(&store, logs[0], 40..60);
         store.close();
         machine.sim.stall(Some(""));
-        let (store, log) = (machine.try_open(None).unwrap(), logs[0]);
+        let store = machine.try_open(None).unwrap();
+        let log = logs[0];
         let began = machine.clock.monotonic();
         thread::scope(|scope| {
             for _ in 0..6 {
@@ -172,14 +173,15 @@ fn consumers_that_exceed_the_cache_download_each_byte_about_once() {
         let mut first = Machine::new(seed);
         first.settings.segment_bytes = 8 << 20;
         let (machine, store, logs) = restored(&first, 12, 100);
-        let (before, mut offsets) = (machine.sim.requests(BucketCall::Get), [0; 12]);
+        let before = machine.sim.requests(BucketCall::Get);
+        let mut offsets = [0; 12];
         while offsets != [100; 12] {
             for (log, offset) in logs.iter().zip(&mut offsets) {
                 *offset = read(&store, *log, *offset, 256 << 10).unwrap();
             }
         }
-        let (requests, pieces) =
-            (machine.sim.requests(BucketCall::Get) - before, objects_of(&store, ".log").len());
+        let requests = machine.sim.requests(BucketCall::Get) - before;
+        let pieces = objects_of(&store, ".log").len();
         assert!(requests <= 2 * pieces as u64, "{requests} requests for {pieces} pieces");
     });
 }
@@ -331,7 +333,8 @@ fn a_large_batch_is_not_downloaded_again_for_each_part() {
         let read = block_on(store.log(log).read(ReadRequest::new(Offset(0), 1))).unwrap();
         let again =
             |skip: usize| block_on(store.log(log).read_again(read.origin.clone(), skip as u64, 64 << 10));
-        let (whole, mut parts) = (conformance::bytes(&read), Vec::new());
+        let whole = conformance::bytes(&read);
+        let mut parts = Vec::new();
         while parts.len() < whole.len() {
             parts.extend(again(parts.len()).unwrap());
         }

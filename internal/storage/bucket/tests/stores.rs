@@ -74,7 +74,8 @@ fn a_listing_is_complete_and_in_order_on_every_store() {
 #[test]
 fn a_sorted_store_gets_one_request_for_each_page_and_one_to_prove_its_order() {
     let store = S3Mock::start(Habits::default());
-    let (cuts, bases) = (fill(&store, "cuts", 0..2500), fill(&store, "bases", (0..96).rev()));
+    let cuts = fill(&store, "cuts", 0..2500);
+    let bases = fill(&store, "bases", (0..96).rev());
     let count = |bucket: &Bucket, folder: &str, after: Option<&str>, expected: &[String]| {
         let before = store.listings();
         assert_eq!(list(bucket, folder, after), expected);
@@ -92,7 +93,8 @@ fn a_sorted_store_gets_one_request_for_each_page_and_one_to_prove_its_order() {
 #[test]
 fn a_large_unsorted_folder_is_read_in_bounded_steps() {
     let store = S3Mock::start(Habits { order: ListOrder::Hash, ..Habits::default() });
-    let (keys, objects) = (fill(&store, "data", 0..10_001), objects(&store));
+    let keys = fill(&store, "data", 0..10_001);
+    let objects = objects(&store);
     assert!(block_on(objects.list("data", None)).unwrap() == keys[..10_000]);
     assert!(list(&connect(self::objects(&store), S3Mock::URL), "data", None) == keys);
 }
@@ -101,7 +103,8 @@ fn a_large_unsorted_folder_is_read_in_bounded_steps() {
 fn keys_that_arrive_during_an_unsorted_listing_leave_no_gap() {
     let store = S3Mock::start(Habits { order: ListOrder::Hash, page_keys: Some(10), ..Habits::default() });
     fill(&store, "cuts", 0..100);
-    let (objects, next) = (objects(&store), Cell::new(100));
+    let objects = objects(&store);
+    let next = Cell::new(100);
     let request = |token: Option<String>| {
         fill(&store, "cuts", next.replace(next.get() + 2)..next.get());
         let objects = &objects;
@@ -115,7 +118,8 @@ fn keys_that_arrive_during_an_unsorted_listing_leave_no_gap() {
 #[test]
 fn pages_of_deleted_versions_do_not_end_a_listing() {
     let store = S3Mock::start(Habits { keeps_versions: true, page_keys: Some(10), ..Habits::default() });
-    let (keys, bucket) = (fill(&store, "cuts", 0..100), connect(objects(&store), S3Mock::URL));
+    let keys = fill(&store, "cuts", 0..100);
+    let bucket = connect(objects(&store), S3Mock::URL);
     bucket.delete(&[&keys[..25], &keys[65..95]].concat()).unwrap();
     assert_eq!(list(&bucket, "cuts", None), [&keys[25..65], &keys[95..]].concat());
     assert_eq!(list(&bucket, "cuts", Some(&keys[64])), keys[95..]);

@@ -16,7 +16,8 @@ use crate::harness::{Machine, Store, block_on, pass_seconds};
 /// A broker with default settings, whose bucket has everything.
 fn start(seed: u64) -> (Machine, Store, Vec<LogId>) {
     let mut machine = Machine::new(seed);
-    (machine.copy, machine.settings) = (CopyOptions::default(), LogSettings::default());
+    machine.copy = CopyOptions::default();
+    machine.settings = LogSettings::default();
     machine.bucket_options = BucketOptions::new("sim://bucket", 64 << 20);
     let store = machine.open();
     let logs = Vec::from_iter((1..=64).map(|number| store.create(number)));
@@ -52,7 +53,8 @@ fn the_copy_stays_younger_than_20_seconds_after_a_restart_and_during_its_base() 
                 store.close()
             }
             slow_down(&machine);
-            let (began, bases) = (machine.clock.monotonic(), cuts::bases(&machine.other().bucket()).unwrap());
+            let began = machine.clock.monotonic();
+            let bases = cuts::bases(&machine.other().bucket()).unwrap();
             let store = machine.try_open(None).unwrap();
             let mut oldest = Duration::ZERO;
             for log in logs.iter().cycle().take(240) {
@@ -80,7 +82,8 @@ fn a_stop_uploads_while_bytes_move_and_fails_if_the_copy_is_incomplete() {
             pass_seconds(pause);
             slow_down(&machine);
             fill(&store, &logs, megabytes);
-            let (began, written) = (machine.clock.monotonic(), counts(&store, &logs));
+            let began = machine.clock.monotonic();
+            let written = counts(&store, &logs);
             let failure = store.stop();
             let took = (machine.clock.monotonic() - began).as_secs();
             assert!(seconds.contains(&took), "{megabytes} MB took {took} s: {failure:?}");
@@ -121,7 +124,8 @@ fn uploaded_bytes_for_each_stored_byte_of_500_slow_partitions() {
     simulate(1, |seed| {
         for bytes_per_base in [2000, 10_000] {
             let mut machine = Machine::new(seed);
-            (machine.settings, machine.options.wal_file_bytes) = (LogSettings::default(), 4 << 20);
+            machine.settings = LogSettings::default();
+            machine.options.wal_file_bytes = 4 << 20;
             machine.bucket_options = BucketOptions::new("sim://bucket", 64 << 20);
             let store = machine.open();
             let logs = block_on(store.storage.topics().create(conformance::topic(1, 500))).unwrap().logs;

@@ -29,7 +29,8 @@ pub(crate) async fn ask_in_turn<T, F: Future<Output = Answer<T>>>(
         }
         (candidate, ask(candidate).await)
     };
-    let (mut attempts, mut answers) = (FuturesUnordered::new(), Vec::<Option<Answer<T>>>::new());
+    let mut attempts = FuturesUnordered::new();
+    let mut answers = Vec::<Option<Answer<T>>>::new();
     let mut next_at = Instant::now();
     while answers.len() < candidates || answers.iter().any(Option::is_none) {
         let has_more = answers.len() < candidates;

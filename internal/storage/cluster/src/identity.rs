@@ -57,7 +57,8 @@ pub(crate) async fn is_foreign(meta: &dyn Meta) -> Result<bool, Lost> {
 
 /// Which objects this database may delete. Unless it may delete all, a condition tells the code.
 pub(crate) async fn deletable(meta: &dyn Meta, conditions: &Conditions) -> Result<Deletable, Lost> {
-    let (stored, current) = (meta.fact(Fact::Identity).await?, meta.identity().await?);
+    let stored = meta.fact(Fact::Identity).await?;
+    let current = meta.identity().await?;
     let (deletable, why) = match stored.as_deref() {
         None | Some(UNKNOWN) => (
             Deletable::Nothing,

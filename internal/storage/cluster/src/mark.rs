@@ -161,7 +161,9 @@ pub(crate) async fn keep(
     database: &dyn Database,
     incarnation: &Incarnation,
 ) -> Result<Infallible, Lost> {
-    let (mut last, mut unchanged, mut due) = (None, 0, Instant::now() + INTERVAL);
+    let mut last = None;
+    let mut unchanged = 0;
+    let mut due = Instant::now() + INTERVAL;
     loop {
         sleep_until(due).await;
         due = Instant::now() + INTERVAL;

@@ -39,16 +39,20 @@ impl Parts {
         let Environment { database, objects, clock, random, spawn, faults } = environment;
         let limits = ClusterPlan::of(options.memory_bytes, options.segment_bytes, RUN_BYTES);
         let limits = if objects.is_encrypted() { limits.with_encryption() } else { limits };
-        let (node, conditions) = (options.node.id, Conditions::new(clock.clone()));
-        let (time, status) = (TimeJudge::new(clock, conditions.clone()), Arc::<Status>::default());
+        let node = options.node.id;
+        let conditions = Conditions::new(clock.clone());
+        let time = TimeJudge::new(clock, conditions.clone());
+        let status = Arc::<Status>::default();
         status.set_unreachable(options.is_unreachable);
-        let (stopping, stop_broker) = (status.clone(), faults.clone());
+        let stopping = status.clone();
+        let stop_broker = faults.clone();
         let faults: FaultHandler = Arc::new(move |why| {
             faults(why);
             stopping.advance(StopPhase::Closing);
         });
         let bucket = Arc::new(Bucket::new(objects, limits.loading).reporting_to(conditions.clone()));
-        let (cache, peers) = (Arc::new(Cache::new(limits.cache)), Arc::new(Peers::new(limits.calls)));
+        let cache = Arc::new(Cache::new(limits.cache));
+        let peers = Arc::new(Peers::new(limits.calls));
         let state = Arc::new(State::new(&options, limits, status.clone(), cache.clone(), faults.clone()));
         let tasks = Tasks { spawn, faults };
         let reader = Arc::new(Reader {
@@ -122,7 +126,8 @@ impl Parts {
     pub(crate) fn start(self: &Arc<Self>) -> oneshot::Receiver<Result<(), JoinError>> {
         self.tasks.spawn(write::serve_relays(self.writer.clone()));
         self.tasks.spawn(follow::run(self.reader.clone()));
-        let ((started, outcome), parts) = (oneshot::channel(), self.clone());
+        let (started, outcome) = oneshot::channel();
+        let parts = self.clone();
         let lived = self
             .tasks
             .run(async move { membership::live(&parts.member, &parts.writer, &parts.upkeep, started).await });

@@ -60,7 +60,9 @@ impl Rope {
 
 impl FromIterator<Bytes> for Rope {
     fn from_iter<I: IntoIterator<Item = Bytes>>(pieces: I) -> Self {
-        let (mut rope, mut short, mut short_len) = (Self::default(), Vec::new(), 0);
+        let mut rope = Self::default();
+        let mut short = Vec::new();
+        let mut short_len = 0;
         for piece in pieces {
             if piece.len() >= PIECE_MIN || short_len >= 2 * PIECE_MIN {
                 rope.push_joined(mem::take(&mut short));

@@ -112,8 +112,10 @@ impl Storage for ClusterStorage {
 
     fn metrics(&self) -> StorageMetrics {
         let Upkeep { cleaning, bucket, cache, limits, .. } = &self.parts.upkeep;
-        let (cleaning, counters) = (cleaning.metrics(), &self.parts.state.counters);
-        let (cached, state) = (cache.bytes(), self.parts.state.read());
+        let cleaning = cleaning.metrics();
+        let counters = &self.parts.state.counters;
+        let cached = cache.bytes();
+        let state = self.parts.state.read();
         let runs = state.logs.objects().runs();
         let metrics = BucketMetrics {
             is_failing: bucket.is_failing(),

@@ -112,8 +112,8 @@ async fn a_damaged_upload_is_refused() {
 async fn a_broker_finds_its_records_again() {
     let postgres = PostgresServer::start();
     for (scheme, address) in emulators() {
-        let (url, objects) =
-            (postgres.url(&postgres.create_database()), open(scheme, address, "events/broker"));
+        let url = postgres.url(&postgres.create_database());
+        let objects = open(scheme, address, "events/broker");
         let start = async || {
             let database = Postgres::new(&url, None, 0).unwrap();
             let environment = Environment {

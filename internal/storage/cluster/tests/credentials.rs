@@ -23,7 +23,8 @@ async fn answer(mut client: TcpStream, issuer: Issuer) -> std::io::Result<usize>
     while !head.ends_with("\r\n\r\n") {
         head.push(client.read_u8().await?.into());
     }
-    let (line, expiry) = (head.lines().next().unwrap(), "2001-01-01T00:00:00Z");
+    let line = head.lines().next().unwrap();
+    let expiry = "2001-01-01T00:00:00Z";
     let (status, body) = match issuer {
         _ if line.contains("/events/") => {
             (200, ["old-token", "new-token"].into_iter().filter(|it| head.contains(it)).collect())
@@ -58,8 +59,8 @@ async fn answer(mut client: TcpStream, issuer: Issuer) -> std::io::Result<usize>
 /// The variables choose the kind of login.
 async fn check(scheme: &str, names: &[&str]) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (url, file) =
-        (format!("http://{}", listener.local_addr().unwrap()), tempfile::NamedTempFile::new().unwrap());
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "test").unwrap();
     let issuer = Arc::new(Mutex::new(Issuer::Gives("old-token")));
     let current = issuer.clone();

@@ -54,7 +54,8 @@ impl Faults {
         body: Box<dyn FnOnce() + Send>,
         abandon: Box<dyn FnOnce() + Send>,
     ) -> io::Result<JoinHandle<()>> {
-        let (faults, thread) = (self.clone(), name.to_owned());
+        let faults = self.clone();
+        let thread = name.to_owned();
         thread::Builder::new().name(name.into()).spawn(move || {
             // Unwind safe: nothing uses the thread's own data after a panic.
             if let Err(panic) = catch_unwind(AssertUnwindSafe(body)) {

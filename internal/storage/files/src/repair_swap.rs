@@ -88,7 +88,8 @@ pub fn saved_report(root: &Path) -> Option<String> {
 
 /// Decides the repair. All new files must be durable.
 pub fn decide(disk: &dyn Disk, root: &Path) -> Result<(), Failure> {
-    let (unfinished, ready) = (root.join(UNFINISHED), root.join(READY));
+    let unfinished = root.join(UNFINISHED);
+    let ready = root.join(READY);
     // `finish` needs these directories. If the disk is full, the repair must fail here.
     let dirs: Vec<PathBuf> =
         new_files(disk, &unfinished.join(NEW))?.dirs.iter().map(|dir| unfinished.join(dir)).collect();
@@ -106,7 +107,8 @@ pub fn finish(disk: &dyn Disk, root: &Path) -> Result<Option<PathBuf>, Failure> 
     if !is_unfinished(disk, root)? {
         return Ok(None);
     }
-    let (ready, new) = (root.join(READY), root.join(READY).join(NEW));
+    let ready = root.join(READY);
+    let new = root.join(READY).join(NEW);
     take_over_sealed(disk, &root.join("wal"), &new.join("wal"))?;
     let NewFiles { dirs, files: moves } = new_files(disk, &new)?;
     let places = [ready.as_path(), root, new.as_path()];
@@ -163,7 +165,8 @@ struct NewFiles {
 }
 
 fn new_files(disk: &dyn Disk, new: &Path) -> Result<NewFiles, Failure> {
-    let (mut dirs, mut files) = (BTreeSet::from([PathBuf::new()]), Vec::new());
+    let mut dirs = BTreeSet::from([PathBuf::new()]);
+    let mut files = Vec::new();
     for name in names(disk, new)? {
         if name != Path::new("logs") {
             files.push(name);

@@ -49,7 +49,8 @@ async fn main() {
 }
 
 async fn append(load: &Appends, length: Duration) {
-    let (dir, clock) = (new_dir(), Arc::new(SystemClock::new()));
+    let dir = new_dir();
+    let clock = Arc::new(SystemClock::new());
     let environment = Environment {
         disk: Arc::new(RealDisk::probe(dir.path()).unwrap()),
         clock: clock.clone(),
@@ -61,7 +62,9 @@ async fn append(load: &Appends, length: Duration) {
             .unwrap();
     let logs = Vec::from_iter((1..=LOGS).map(|id| store.open_log(LogId(id), LogSettings::default())));
     let (appender, mut deliveries) = store.appender();
-    let (value, end, mut count) = (vec![7; load.value_bytes], clock.monotonic() + length, 0);
+    let value = vec![7; load.value_bytes];
+    let end = clock.monotonic() + length;
+    let mut count = 0;
     while clock.monotonic() < end {
         let batches = Vec::from_iter((count..count + load.at_once).map(|number| load.batch(number, &value)));
         appender.ready(load.value_bytes * batches.len()).await;
@@ -84,7 +87,8 @@ async fn append(load: &Appends, length: Duration) {
 impl Appends {
     /// The batches go to the logs in turn. 16 producers take turns in each.
     fn batch(&self, number: u64, value: &[u8]) -> Produced {
-        let (mut builder, in_log) = (BatchBuilder::new(), i32::try_from(number / LOGS).unwrap());
+        let mut builder = BatchBuilder::new();
+        let in_log = i32::try_from(number / LOGS).unwrap();
         if self.is_idempotent {
             builder =
                 builder.producer(ProducerId((in_log % 16).into()), ProducerEpoch(0), Sequence(in_log / 16));
@@ -99,10 +103,12 @@ impl Appends {
 
 /// Each of 1,024 groups commits one offset at a time.
 async fn commit_offsets(length: Duration) {
-    let (dir, clock) = (new_dir(), SystemClock::new());
+    let dir = new_dir();
+    let clock = SystemClock::new();
     let db = StateDb::open(&dir.path().join("state.db"), Arc::new(|fault: &str| panic!("{fault}"))).unwrap();
     let groups = Vec::from_iter((0..1024).map(|number| format!("payments-service-{number:05}")));
-    let (end, mut count) = (clock.monotonic() + length, 0);
+    let end = clock.monotonic() + length;
+    let mut count = 0;
     while clock.monotonic() < end {
         let row = OffsetRow {
             key: OffsetKey { topic: TopicId([1; 16]), partition: PartitionIndex(0) },

@@ -84,11 +84,13 @@ impl Bench {
         callers: u64,
         work: impl Fn(Arc<StateDb>, u64, u64, Arc<SeededRandom>) -> F + Copy + Send + Sync + 'static,
     ) {
-        let (start, cpu) = (self.clock.monotonic(), cpu_time());
+        let start = self.clock.monotonic();
+        let cpu = cpu_time();
         let end = start + self.length;
         let mut tasks = JoinSet::new();
         for caller in 0..callers {
-            let (db, clock) = (db.clone(), self.clock.clone());
+            let db = db.clone();
+            let clock = self.clock.clone();
             let random = Arc::new(SeededRandom::new(caller));
             tasks.spawn(async move {
                 let mut latencies = Vec::new();
@@ -103,10 +105,12 @@ impl Bench {
             });
         }
         let mut latencies = tasks.join_all().await.concat();
-        let (took, cpu) = (self.clock.monotonic() - start, cpu_time() - cpu);
+        let took = self.clock.monotonic() - start;
+        let cpu = cpu_time() - cpu;
         latencies.sort();
         let count = latencies.len();
-        let (p50, p99) = (latencies[count / 2], latencies[count * 99 / 100]);
+        let p50 = latencies[count / 2];
+        let p99 = latencies[count * 99 / 100];
         println!(
             "{name}: {:.0}/s, p50 {p50:.0?}, p99 {p99:.0?}, CPU {:.1?} each",
             count as f64 / took.as_secs_f64(),
@@ -116,7 +120,9 @@ impl Bench {
 
     async fn load(&self, db: &Arc<StateDb>) {
         let start = self.clock.monotonic();
-        let (mut after, mut groups, mut members): (Option<Arc<str>>, usize, usize) = (None, 0, 0);
+        let mut after: Option<Arc<str>> = None;
+        let mut groups: usize = 0;
+        let mut members: usize = 0;
         loop {
             let page = db.load_groups(after.as_deref(), 500).await.unwrap();
             let Some(last) = page.last() else { break };

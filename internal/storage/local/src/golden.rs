@@ -34,7 +34,8 @@ fn files(part: &str) -> Vec<PathBuf> {
 
 #[test]
 fn the_write_ahead_log() {
-    let (mut records, mut kinds) = (0, [0, 0]);
+    let mut records = 0;
+    let mut kinds = [0, 0];
     for path in files("wal") {
         let bytes = fs::read(&path).unwrap();
         let header = match FileHeader::decode(&bytes[..BLOCK]) {
@@ -44,7 +45,8 @@ fn the_write_ahead_log() {
         let mut block = vec![0xff; BLOCK];
         header.encode(&mut block);
         assert_eq!(block, bytes[..BLOCK], "{}", path.display());
-        let (mut at, mut lsn) = (BLOCK, header.first_lsn);
+        let mut at = BLOCK;
+        let mut lsn = header.first_lsn;
         while let Some(record) = bytes.get(at..).and_then(|rest| read_record(rest, &header, lsn)) {
             let entries: Vec<_> = record.entries.into_iter().map(|(entry, _)| entry).collect();
             let len = RecordHeader::padded_len(entries.len());

@@ -25,8 +25,8 @@ fn flushes_checkpoints_deletions_and_scrubbing_go_on_under_full_load() {
         };
         let mut store = Store::on(Arc::new(disk.clone()), root, &known, &options).unwrap();
         let mut logs = Vec::from_iter((1..=21).map(|id| store.log(id)));
-        let (bytes, directories) =
-            (batch(&"v".repeat(16 << 10), 1), || disk.list(&root.join("logs")).unwrap().len());
+        let bytes = batch(&"v".repeat(16 << 10), 1);
+        let directories = || disk.list(&root.join("logs")).unwrap().len();
         // The records are several times as large as the arena and the WAL.
         for round in 0..50 {
             for log in &logs {

@@ -181,7 +181,8 @@ fn copy_while_writing(options: &Options) {
     fs::create_dir(&data).unwrap();
     let store = try_open_with(&data, options).unwrap();
     let topic = run(store.topics().create(conformance::topic(1, LOGS as u32))).unwrap();
-    let (acknowledged, stop) = (<[AtomicI64; LOGS]>::default(), AtomicBool::new(false));
+    let acknowledged = <[AtomicI64; LOGS]>::default();
+    let stop = AtomicBool::new(false);
     thread::scope(|scope| {
         let _stop = StopOnDrop(&stop);
         scope.spawn(|| run(write(&store, &topic, &acknowledged, &stop)));
@@ -202,11 +203,13 @@ fn copy_while_writing(options: &Options) {
 
 #[test]
 fn a_copy_has_the_schemas_of_its_records_and_skips_ids() {
-    let (data, copies) = (scratch_dir(), scratch_dir());
+    let data = scratch_dir();
+    let copies = scratch_dir();
     let store = try_open(data.path()).unwrap();
     let id = run(store.topics().create(conformance::topic(1, 1))).unwrap().logs[0];
-    let (log, mut writer, stop) =
-        (store.open_log(id, settings(0)), Writer::new(&store), AtomicBool::new(false));
+    let log = store.open_log(id, settings(0));
+    let mut writer = Writer::new(&store);
+    let stop = AtomicBool::new(false);
     // The record at each offset names the schema with the next number.
     let mut write = |offset: i32| {
         assert!(
@@ -272,7 +275,8 @@ fn a_copy_needs_a_data_directory_and_an_empty_target() {
 #[test]
 fn a_copy_without_its_last_step_is_refused() {
     let dir = scratch_dir();
-    let (data, copy) = (dir.path().join("data"), dir.path().join("copy"));
+    let data = dir.path().join("data");
+    let copy = dir.path().join("copy");
     fs::create_dir(&data).unwrap();
     let store = try_open(&data).unwrap();
     run(store.topics().create(conformance::topic(1, 1))).unwrap();
@@ -301,7 +305,8 @@ fn the_write_ahead_log_shrinks_after_a_backup() {
         };
         let store = LocalStorage::open(environment, dir.path(), &options).unwrap();
         let topic = run(store.topics().create(conformance::topic(1, 1))).unwrap();
-        let (log, wal) = (store.open_log(topic.logs[0], settings(0)), dir.path().join("wal"));
+        let log = store.open_log(topic.logs[0], settings(0));
+        let wal = dir.path().join("wal");
         let mut writer = Writer::new(&store);
         let mut files_after = |batches| {
             for number in 0..batches {
@@ -368,7 +373,8 @@ fn a_topic_whose_records_were_all_deleted_can_be_copied() {
 #[test]
 fn a_copy_made_while_a_segment_is_removed_can_be_used() {
     let dir = scratch_dir();
-    let (data, copy) = (dir.path().join("data"), dir.path().join("copy"));
+    let data = dir.path().join("data");
+    let copy = dir.path().join("copy");
     let (store, log) = filled(&data);
     let second = run(log.clone().segments()).unwrap()[1].0;
     run(store.delete_records(&log, second)).unwrap();
@@ -458,7 +464,8 @@ fn a_damaged_segment_fails_a_backup() {
 #[test]
 fn a_damaged_index_of_transactions_fails_a_backup() {
     for harm in [Harm::Flip, Harm::Cut, Harm::Remove] {
-        let (data, name) = (golden("v4"), "logs/3/00000000000000000000.txnindex");
+        let data = golden("v4");
+        let name = "logs/3/00000000000000000000.txnindex";
         harm.apply(&data.path().join(name));
         expect_damage(data.path(), name, &format!("{harm:?}"));
     }
@@ -468,7 +475,8 @@ fn a_damaged_index_of_transactions_fails_a_backup() {
 fn an_index_that_a_broker_rebuilds_does_not_fail_a_backup() {
     for name in ["v4", "cleaned"] {
         for harm in [Harm::Flip, Harm::Cut, Harm::Remove] {
-            let (data, copy) = (golden(name), scratch_dir());
+            let data = golden(name);
+            let copy = scratch_dir();
             let files =
                 ["index", "timeindex"].map(|it| fixture::files_of(data.path(), fixture::FIRST, it)).concat();
             files.iter().filter(|it| it.metadata().unwrap().len() > 0).for_each(|it| harm.apply(it));
@@ -490,7 +498,8 @@ fn a_segment_that_a_running_store_has_lost_is_not_taken_for_load() {
 #[test]
 fn later_damage_to_a_backup_is_noticed() {
     let dir = scratch_dir();
-    let (data, whole) = (dir.path().join("data"), dir.path().join("whole"));
+    let data = dir.path().join("data");
+    let whole = dir.path().join("whole");
     run(filled(&data).0.close()).unwrap();
     backup(&data, &whole).unwrap();
     // The loss of the checkpoint's last frame may be harmless, so only its first one is damaged.
@@ -514,7 +523,8 @@ fn later_damage_to_a_backup_is_noticed() {
 #[test]
 fn a_copy_gives_out_no_producer_id_again() {
     let dir = scratch_dir();
-    let (data, copy) = (dir.path().join("data"), dir.path().join("copy"));
+    let data = dir.path().join("data");
+    let copy = dir.path().join("copy");
     let (store, _) = filled(&data);
     backup(&data, &copy).unwrap();
     let last = run(store.topics().reserve_producer_ids(1_000_000, ProducerId(0))).unwrap();
@@ -572,7 +582,8 @@ fn damage_in_the_write_ahead_log_is_not_its_end() {
     let options = Options { checkpoint_interval: Duration::from_secs(3600), ..Options::default() };
     let store = fixture::try_open_with(data.path(), &options).unwrap();
     let topic = run(store.topics().create(conformance::topic(1, 1))).unwrap();
-    let (log, mut writer) = (store.open_log(topic.logs[0], settings(0)), Writer::new(&store));
+    let log = store.open_log(topic.logs[0], settings(0));
+    let mut writer = Writer::new(&store);
     for value in ["first", "damaged", "later"] {
         run(writer.write(&log, crate::harness::batch(value, 1)));
     }
@@ -593,7 +604,8 @@ fn damage_in_the_write_ahead_log_is_not_its_end() {
 /// Runs transactions as the broker does in the older protocol. Each writes one record, and every third one aborts.
 /// The timeout in the row counts them.
 async fn transact(store: &LocalStorage, log: &Arc<dyn Log>, id: i64, done: &AtomicI64, stop: &AtomicBool) {
-    let (producer, mut writer) = (ProducerInstance::new(id, 0), Writer::new(store));
+    let producer = ProducerInstance::new(id, 0);
+    let mut writer = Writer::new(store);
     for number in (0..).take_while(|_| !stop.load(Ordering::Relaxed)) {
         let change = |outcome| {
             let mut change = transactions::change(producer, outcome);
@@ -635,7 +647,8 @@ fn decisions_and_markers_in_a_copy_are_of_one_moment() {
     let options = Options { run_bytes: 2000, wal_file_bytes: 1 << 20, ..Options::default() };
     let store = &fixture::try_open_with(&data, &options).unwrap();
     let topic = run(store.topics().create(conformance::topic(1, 16))).unwrap();
-    let (done, stop) = (&AtomicI64::new(0), &AtomicBool::new(false));
+    let done = &AtomicI64::new(0);
+    let stop = &AtomicBool::new(false);
     let interval = sample_or_full(50, 200);
     let copies = [1, 2, 3].map(|number| (number * interval, dir.path().join(number.to_string())));
     thread::scope(|scope| {

@@ -35,7 +35,8 @@ fn active_wal(disk: &SimDisk) -> PathBuf {
 async fn large_batches_are_written_once_and_hold_up_only_their_own_log() {
     let disk = SimDisk::recording(Path::new("/data"));
     let mut store = open(&disk, &Options::default());
-    let (busy, quiet) = (store.log(1), store.log(2));
+    let busy = store.log(1);
+    let quiet = store.log(2);
     store.append(&busy, batch("first", 1)).await.unwrap();
 
     // The large batches queue up behind a commit, and then wait for their segment.
@@ -133,14 +134,16 @@ async fn runs_of_more_logs_than_threads_are_written_once() {
 
 #[tokio::test]
 async fn the_padding_of_a_segment_goes_after_its_last_write_and_at_the_stop() {
-    let (disk, clock) = (SimDisk::recording(Path::new("/data")), Arc::new(ManualClock::at(0)));
+    let disk = SimDisk::recording(Path::new("/data"));
+    let clock = Arc::new(ManualClock::at(0));
     let options = with_short_runs();
-    let (root, known) = (Path::new("/data"), KnownLogs::default());
+    let root = Path::new("/data");
+    let known = KnownLogs::default();
     let mut store =
         Store::beside(Arc::new(disk.clone()), clock.clone(), root, &known, &options, Box::new(drop)).unwrap();
     let value = "a".repeat(15_000);
-    let (len, lens) =
-        (batch(&value, 1).len() as u64, || [1, 2].map(|id| disk.file_len(&first_segment(id)).unwrap()));
+    let len = batch(&value, 1).len() as u64;
+    let lens = || [1, 2].map(|id| disk.file_len(&first_segment(id)).unwrap());
     append_together(&disk, &mut store, 1..3, &value).await;
     assert_eq!(lens(), [len.next_multiple_of(BLOCK as u64); 2]);
     let is_trimmed = async || {
@@ -276,7 +279,8 @@ async fn a_run_whose_commit_finds_the_disk_full_leaves_nothing() {
 
 #[tokio::test]
 async fn check_and_repair_know_the_runs_that_no_checkpoint_records() {
-    let (running, killed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let running = tempfile::tempdir().unwrap();
+    let killed = tempfile::tempdir().unwrap();
     let options = Options {
         bypass_bytes: Some(0),
         checkpoint_interval: Duration::from_secs(3600),
@@ -291,7 +295,8 @@ async fn check_and_repair_know_the_runs_that_no_checkpoint_records() {
         replicas: None,
     };
     store.topics().create(topic).await.unwrap();
-    let (log, mut writer) = (store.open_log(FIRST, fixture::settings()), Writer::new(&store));
+    let log = store.open_log(FIRST, fixture::settings());
+    let mut writer = Writer::new(&store);
     for number in 0..30 {
         writer.write(&log, fixture::batch(number)).await;
     }

@@ -47,8 +47,8 @@ impl Written {
             unread_cached_bytes: (ALLOWED * LEN) as usize,
             ..Options::default()
         };
-        let (disk, clock) =
-            (Arc::new(RealDisk::probe(dir.path()).unwrap()), Arc::new(ManualClock::at(1_000_000)));
+        let disk = Arc::new(RealDisk::probe(dir.path()).unwrap());
+        let clock = Arc::new(ManualClock::at(1_000_000));
         let store =
             Store::beside(disk, clock.clone(), dir.path(), &known, &options, Box::new(|_| {})).unwrap();
         let path = dir.path().join("logs/1/00000000000000000000.log");
@@ -186,7 +186,8 @@ async fn a_write_into_an_evicted_page_does_not_bring_back_its_check() {
         rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::Random).unwrap();
         file.read_exact_at(&mut vec![0; 3 * LEN as usize], 0).unwrap();
         assert_eq!(written.read(0, 3).await.unwrap().bytes() as u64, 3 * LEN);
-        let (bytes, page) = (written.flip(3 * LEN - 5), rustix::param::page_size());
+        let bytes = written.flip(3 * LEN - 5);
+        let page = rustix::param::page_size();
         evict(&written.path, 3 * LEN as usize / page * page, 0);
         written.append(1).await;
         written.assert_refused(&bytes).await;

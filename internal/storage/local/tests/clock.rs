@@ -33,7 +33,9 @@ async fn check(dir: &Path, years_ahead: i64) {
 
 #[tokio::test]
 async fn a_wrong_clock_is_noticed_at_each_start_and_in_each_copy() {
-    let (dir, killed, copies) = (tempdir().unwrap(), tempdir().unwrap(), tempdir().unwrap());
+    let dir = tempdir().unwrap();
+    let killed = tempdir().unwrap();
+    let copies = tempdir().unwrap();
     let [saved, restored] = ["saved", "restored"].map(|name| copies.path().join(name));
     let store = open(dir.path(), 0);
     fixture::copy_running(dir.path(), killed.path());

@@ -175,7 +175,8 @@ async fn overlapping_requests_reach_the_real_disk() {
     for is_direct in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         let mut store = open(Arc::new(RealDisk::new(is_direct)), dir.path());
-        let (log, _task) = (store.log(1), store.appender.wake_task().map(tokio::spawn));
+        let log = store.log(1);
+        let _task = store.appender.wake_task().map(tokio::spawn);
         let values =
             Vec::from_iter((0..300).map(|number| format!("{number},").repeat(number * 977 % 3000 + 1)));
         for some in values.chunks(7) {

@@ -73,8 +73,10 @@ async fn three_slow_commits_show_for_a_minute() {
     let dir = tempdir().unwrap();
     let disk = SimDisk::recording(dir.path());
     let (storage, conditions, clock) = open(disk.clone(), dir.path(), &fixture::options());
-    let (mut writer, log) = (Writer::new(&storage), storage.open_log(FIRST, settings()));
-    let (mut seen, wal) = (Vec::new(), dir.path().join("wal"));
+    let mut writer = Writer::new(&storage);
+    let log = storage.open_log(FIRST, settings());
+    let mut seen = Vec::new();
+    let wal = dir.path().join("wal");
     writer.write(&log, plain(0)).await;
     for number in 1..=3 {
         disk.hold_writes(&wal);
@@ -112,11 +114,13 @@ async fn a_replaced_file_shows_for_a_day() {
 
 #[tokio::test]
 async fn a_gap_in_unsynced_records_shows_for_a_day() {
-    let (dir, cut) = (tempdir().unwrap(), tempdir().unwrap());
+    let dir = tempdir().unwrap();
+    let cut = tempdir().unwrap();
     let options = Options { is_buffered: true, ..fixture::options() };
     let (storage, ..) = open(RealDisk::new(false), dir.path(), &options);
     storage.topics().create(topic(1, 1)).await.unwrap();
-    let (mut writer, log) = (Writer::new(&storage), storage.open_log(FIRST, settings()));
+    let mut writer = Writer::new(&storage);
+    let log = storage.open_log(FIRST, settings());
     for number in 0..4 {
         writer.write(&log, plain(number)).await;
     }
@@ -137,7 +141,8 @@ async fn a_power_cut_moves_groups_back_to_the_end_of_unsynced_records() {
     let options = Options { is_buffered: true, ..fixture::options() };
     let (storage, ..) = open(RealDisk::new(false), dir.path(), &options);
     let row = storage.topics().create(topic(1, 1)).await.unwrap();
-    let (mut writer, log) = (Writer::new(&storage), storage.open_log(FIRST, settings()));
+    let mut writer = Writer::new(&storage);
+    let log = storage.open_log(FIRST, settings());
     for number in 0..4 {
         writer.write(&log, plain(number)).await;
     }
@@ -201,7 +206,8 @@ async fn postponed_checksums_show_until_a_start_adds_them() {
 
 #[tokio::test]
 async fn forgotten_producers_show_for_ten_minutes() {
-    let (root, clock) = (Path::new("/data"), Arc::new(ManualClock::at(SystemClock::new().wall().0)));
+    let root = Path::new("/data");
+    let clock = Arc::new(ManualClock::at(SystemClock::new().wall().0));
     let known = KnownLogs { live: [FIRST].into(), deleting: [].into(), next: None };
     let options = Options { producer_bytes: 10 * PRODUCER_BYTES, ..fixture::options() };
     let mut store = Store::beside(

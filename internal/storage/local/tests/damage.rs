@@ -47,7 +47,8 @@ fn open_first(dir: &Path) -> (LocalStorage, Arc<dyn Log>) {
 /// The batches of a segment file: position, base offset, length.
 fn batches(path: &Path) -> Vec<(usize, i64, usize)> {
     let bytes = fs::read(path).unwrap();
-    let (mut at, mut found) = (0, Vec::new());
+    let mut at = 0;
+    let mut found = Vec::new();
     while let Ok(header) = BatchHeader::parse(&bytes[at..]) {
         found.push((at, header.base_offset.0, header.length));
         at += header.length;
@@ -113,7 +114,8 @@ async fn a_batch_that_is_damaged_is_the_only_one_lost() {
 async fn the_index_leads_past_a_header_that_is_damaged() {
     let whole = Whole::new().await;
     let log = files_of(whole.0.path(), FIRST, "log").remove(0);
-    let (all, indexed) = (batches(&log), indexed(&log));
+    let all = batches(&log);
+    let indexed = indexed(&log);
     type Damage = fn(&mut [u8]);
     let damages: [(&str, Damage); 4] = [
         ("a zeroed header", |header| header.fill(0)),

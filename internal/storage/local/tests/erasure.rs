@@ -47,10 +47,12 @@ async fn wait_until(clock: &ManualClock, is_done: impl Fn() -> bool) {
 
 #[tokio::test]
 async fn expired_records_leave_a_quiet_log_within_a_day_and_others_stay() {
-    let (root, disk) = (Path::new(ROOT), SimDisk::recording(Path::new(ROOT)));
+    let root = Path::new(ROOT);
+    let disk = SimDisk::recording(Path::new(ROOT));
     let (mut store, clock) = open(Arc::new(disk.clone()), root);
     let expiring = LogSettings { retention_age: Some(HOUR / 2), ..LogSettings::default() };
-    let (old, kept) = (store.store.open_log(LogId(1), expiring), store.log(2));
+    let old = store.store.open_log(LogId(1), expiring);
+    let kept = store.log(2);
     for (round, wait) in (1..).zip([HOUR, 24 * HOUR, 24 * HOUR]) {
         store.append(&old, batch(VALUE, 1)).await.unwrap();
         store.append(&kept, batch(VALUE, 1)).await.unwrap();
@@ -67,7 +69,8 @@ async fn expired_records_leave_a_quiet_log_within_a_day_and_others_stay() {
 
 #[tokio::test]
 async fn a_power_cut_at_any_step_keeps_the_record_and_leaves_no_header_over_zeros() {
-    let (root, disk) = (Path::new(ROOT), SimDisk::recording(Path::new(ROOT)));
+    let root = Path::new(ROOT);
+    let disk = SimDisk::recording(Path::new(ROOT));
     let (mut store, clock) = open(Arc::new(disk.clone()), root);
     let log = store.log(1);
     store.append(&log, batch(VALUE, 1)).await.unwrap();
@@ -95,8 +98,10 @@ async fn a_power_cut_at_any_step_keeps_the_record_and_leaves_no_header_over_zero
 
 #[tokio::test]
 async fn a_file_with_a_hard_link_is_not_erased() {
-    let (dir, disk) = (scratch_dir(), Arc::new(RealDisk::new(false)));
-    let (root, copy) = (dir.path().join("data"), dir.path().join("copy"));
+    let dir = scratch_dir();
+    let disk = Arc::new(RealDisk::new(false));
+    let root = dir.path().join("data");
+    let copy = dir.path().join("copy");
     fs::create_dir(&root).unwrap();
     fs::create_dir_all(copy.join("wal")).unwrap();
     let (mut store, clock) = open(disk.clone(), &root);

@@ -46,19 +46,22 @@ impl Hot {
         let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let known = KnownLogs { live: [LogId(1)].into(), ..KnownLogs::default() };
         let options = Options { run_bytes: 1, wal_file_bytes: 1 << 20, ..Options::default() };
-        let (disk, clock) = (Arc::new(RealDisk::new(false)), Arc::new(ManualClock::at(1_000_000)));
+        let disk = Arc::new(RealDisk::new(false));
+        let clock = Arc::new(ManualClock::at(1_000_000));
         let open = || {
             Store::beside(disk.clone(), clock.clone(), dir.path(), &known, &options, Box::new(|_| {}))
                 .unwrap()
         };
-        let (mut store, path) = (open(), dir.path().join("logs/1/00000000000000000000.log"));
+        let mut store = open();
+        let path = dir.path().join("logs/1/00000000000000000000.log");
         for _ in 0..BATCHES {
             store.append(&store.log(1), batch(&"x".repeat(20_000), 1)).await.unwrap();
         }
         assert!(within(PATIENCE, async || store.log(1).memory().records == 0).await);
         store.close();
         // Without read-ahead, the kernel loads single pages, and can evict them one by one.
-        let (file, mut bytes) = (File::open(&path).unwrap(), vec![0; BATCHES * LEN]);
+        let file = File::open(&path).unwrap();
+        let mut bytes = vec![0; BATCHES * LEN];
         evict(&path, 0, 0);
         fadvise(&file, 0, None, Advice::Random).unwrap();
         file.read_exact_at(&mut bytes, 0).unwrap();
@@ -114,7 +117,8 @@ async fn an_evicted_file_or_page_is_checked_whichever_reader_loads_it() {
         for first in ["a long fetch", "a short fetch", "an earlier fetch", "a search", "a slow consumer"] {
             println!("{first}, {len} bytes evicted");
             let hot = Hot::new().await;
-            let (log, origin) = (hot.log.clone(), hot.read(0, BATCHES).await.unwrap().origin);
+            let log = hot.log.clone();
+            let origin = hot.read(0, BATCHES).await.unwrap().origin;
             hot.flip(IN_RECORD);
             evict(&hot.path, at, len);
             match first {
@@ -168,7 +172,8 @@ async fn a_flipped_leader_epoch_is_corrected_in_every_read() {
     evict(&hot.path, 0, 0);
     for _ in 0..2 {
         // The batches before the corrected one may come from the file, and end the first read.
-        let (first, rest) = (hot.read(0, BATCHES).await.unwrap(), hot.read(HIT, BATCHES).await.unwrap());
+        let first = hot.read(0, BATCHES).await.unwrap();
+        let rest = hot.read(HIT, BATCHES).await.unwrap();
         let len = first.continues_at().map_or(BATCHES, |next| next.0 as usize) * LEN;
         assert!(conformance::bytes(&first) == hot.bytes[..len]);
         assert!(conformance::bytes(&rest) == hot.bytes[HIT * LEN..]);

@@ -152,7 +152,8 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 
 #[test]
 fn a_broken_disk_stops_the_store_and_loses_nothing_acknowledged() {
-    let (step, mut stopped) = (sample_or_full(17, 1), 0);
+    let step = sample_or_full(17, 1);
+    let mut stopped = 0;
     for at in (0..).step_by(step) {
         let disk = SimDisk::recording(Path::new(ROOT));
         let failing = FailingDisk::new(Arc::new(disk.clone()), Failure::Broken, at);
@@ -230,7 +231,8 @@ fn a_sync_that_reports_a_full_disk_stops_the_store() {
 
 #[test]
 fn a_full_disk_refuses_what_it_cannot_take_and_recovers_by_itself() {
-    let (step, mut refused) = (sample_or_full(13, 1), 0);
+    let step = sample_or_full(13, 1);
+    let mut refused = 0;
     let mut at = 0;
     loop {
         let disk = SimDisk::recording(Path::new(ROOT));
@@ -253,7 +255,8 @@ fn a_full_disk_refuses_what_it_cannot_take_and_recovers_by_itself() {
 /// `OTTLA_FAULT_STEP=1` lets every operation fail in turn.
 fn fail_with_sealed_files(sorting: Sorting) {
     let step = amount("OTTLA_FAULT_STEP", 53, 13);
-    let (mut runs, mut sealing_runs) = (0, 0);
+    let mut runs = 0;
+    let mut sealing_runs = 0;
     let stopping = [Failure::Broken, Failure::Panic, Failure::UnsyncedAsFull];
     for failure in stopping.into_iter().chain([Failure::Full(4), Failure::Unreadable(3)]) {
         let stops = stopping.contains(&failure);
@@ -272,7 +275,8 @@ fn fail_with_sealed_files(sorting: Sorting) {
                 Ok(()),
                 "{what}"
             );
-            (runs, sealing_runs) = (runs + 1, sealing_runs + usize::from(has_sealed(&disk.record())));
+            runs += 1;
+            sealing_runs += usize::from(has_sealed(&disk.record()));
             if !failing.has_failed() {
                 break;
             }
@@ -325,7 +329,8 @@ fn fail_while_starting(failure: Failure) {
 }
 
 fn fail_while_starting_on((image, seen): (Image, Seen), failure: Failure) {
-    let (step, mut refused) = (sample_or_full(5, 1), 0);
+    let step = sample_or_full(5, 1);
+    let mut refused = 0;
     for at in (0..).step_by(step) {
         let disk: Arc<dyn Disk> = Arc::new(SimDisk::from_image(image.clone()));
         let failing = FailingDisk::new(disk.clone(), failure, at);
@@ -403,7 +408,8 @@ fn reads_and_deletions_go_on_under_a_full_disk_and_writes_resume() {
         let failing = FailingDisk::new(Arc::new(disk.clone()), Failure::Full(u64::MAX), u64::MAX);
         let mut store =
             Store::on(Arc::new(failing.clone()), Path::new(ROOT), &known(false), &options()).unwrap();
-        let (log, doomed) = (open_log(&store, 1), open_log(&store, DOOMED));
+        let log = open_log(&store, 1);
+        let doomed = open_log(&store, DOOMED);
         let big = "v".repeat(3000);
         for _ in 0..30 {
             store.append(&log, batch(&big, 1)).await.unwrap();
@@ -448,8 +454,9 @@ fn what_waits_for_time_waits_for_the_injected_clock() {
         let mut store =
             Store::beside(disk.clone(), clock.clone(), Path::new(ROOT), &known(false), &options, gone)
                 .unwrap();
-        let (retained, idempotent, doomed) =
-            (open_log(&store, RETAINED), open_log(&store, 1), open_log(&store, DOOMED));
+        let retained = open_log(&store, RETAINED);
+        let idempotent = open_log(&store, 1);
+        let doomed = open_log(&store, DOOMED);
         let from_producer = |sequence| {
             let mut builder =
                 BatchBuilder::new().producer(ProducerId(1), ProducerEpoch(0), Sequence(sequence));

@@ -76,11 +76,13 @@ async fn check_cut(record: &Recording, at: usize, forgets: Forgets<'_>) -> Resul
 #[test]
 fn few_syncs_and_bytes_come_before_the_first_record() {
     simulated(async || {
-        let (mut syncs, mut bytes) = (0, 0);
+        let mut syncs = 0;
+        let mut bytes = 0;
         for op in record(new_disk(), &[100]).await.ops() {
             match op {
                 Op::Write { data, durable, .. } => {
-                    (syncs, bytes) = (syncs + u32::from(*durable), bytes + data.len() as u64);
+                    syncs += u32::from(*durable);
+                    bytes += data.len() as u64;
                     if matches!(data, Data::Bytes(it) if it.starts_with(b"OTTLAWAL")) {
                         break;
                     }
@@ -126,7 +128,8 @@ async fn each_forgotten_sync_is_noticed() {
 #[test]
 fn ordinary_files_follow_the_short_one() {
     async fn check(free: u64, records: &[u64], files: &[u64]) {
-        let (disk, wal) = (new_disk(), Path::new(ROOT).join("wal"));
+        let disk = new_disk();
+        let wal = Path::new(ROOT).join("wal");
         disk.report_free(free);
         let store = start_and_append(&disk, records).await;
         settle().await;

@@ -177,7 +177,8 @@ fn flip_in_all_kinds(in_order: bool, sorting: Sorting) {
         {
             let paths = paths(&rest, kind);
             assert!(!paths.is_empty(), "there is no .{kind} file");
-            let (random, mut noticed) = (SeededRandom::new(5), 0);
+            let random = SeededRandom::new(5);
+            let mut noticed = 0;
             for tried in 0..each.max(40) {
                 // A few flips may all hit unused bytes, so a short run goes on until one is noticed.
                 if tried >= each && (!shows || noticed > 0) {

@@ -183,7 +183,8 @@ async fn transactions_are_read() {
     let dir = tempfile::tempdir().unwrap();
     copy(&golden().join("v4"), dir.path());
     let store = open(dir.path());
-    let (groups, log) = (store.groups(), store.open_log(LogId(3), settings(LogId(3))));
+    let groups = store.groups();
+    let log = store.open_log(LogId(3), settings(LogId(3)));
     assert_eq!(groups.load_transactions("", 9).await.unwrap(), transaction_changes().map(|it| it.row));
     assert_eq!(groups.transaction_partitions("13").await.unwrap(), [offset_row(2, 0).key]);
     assert_eq!(groups.pending_offsets("pending").await.unwrap(), [offset_row(0, 9).key]);
@@ -227,7 +228,8 @@ async fn an_index_that_ends_with_zeros_hides_no_compacted_batch() {
     let intact = fs::read(golden().join("sealed").join(name)).unwrap();
     let wanted = i64::from(u32::from_be_bytes(intact[..4].try_into().unwrap()));
     for kept in 2..8 {
-        let (dir, mut index) = (tempfile::tempdir().unwrap(), intact.clone());
+        let dir = tempfile::tempdir().unwrap();
+        let mut index = intact.clone();
         copy(&golden().join("sealed"), dir.path());
         index[kept * 8..].fill(0);
         fs::write(dir.path().join(name), index).unwrap();
@@ -311,7 +313,8 @@ async fn write_another() {
     let mut writer = Writer::new(&store);
     let third = store.open_log(LogId(3), settings(LogId(3)));
     for change in transaction_changes() {
-        let (producer, outcome) = (change.row.producer, change.row.outcome);
+        let producer = change.row.producer;
+        let outcome = change.row.outcome;
         writer.write(&third, transactions::batch(producer, 0)).await;
         store.groups().change_transaction(change).await.unwrap();
         if let Some(outcome) = outcome {

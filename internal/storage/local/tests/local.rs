@@ -155,7 +155,8 @@ async fn a_data_directory_belongs_to_one() {
 async fn the_row_of_a_deleted_topic_goes_after_its_last_log() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    let (doomed, other) = (create(&store, 1, 3).await, create(&store, 2, 1).await);
+    let doomed = create(&store, 1, 3).await;
+    let other = create(&store, 2, 1).await;
     let mut writer = Writer::new(&store);
     let logs: Vec<_> = doomed.logs.iter().map(|id| store.open_log(*id, LogSettings::default())).collect();
     for log in &logs {
@@ -190,7 +191,8 @@ async fn the_row_of_a_deleted_topic_goes_after_its_last_log() {
 async fn a_deletion_that_a_stop_broke_off_is_finished_by_the_next_start() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
-    let (doomed, other) = (create(&store, 1, 2).await, create(&store, 2, 1).await);
+    let doomed = create(&store, 1, 2).await;
+    let other = create(&store, 2, 1).await;
     let mut writer = Writer::new(&store);
     for id in &doomed.logs {
         writer.write(&store.open_log(*id, LogSettings::default()), batch()).await;
@@ -239,12 +241,14 @@ async fn a_lost_state_database_is_not_taken_for_an_empty_one() {
 async fn a_state_database_that_is_older_than_the_logs_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     open(dir.path()).close().await.unwrap();
-    let (state, backup) = (dir.path().join(STATE_FILE), dir.path().join("backup"));
+    let state = dir.path().join(STATE_FILE);
+    let backup = dir.path().join("backup");
     std::fs::copy(&state, &backup).unwrap();
     let store = open(dir.path());
     let row = create(&store, 1, 1).await;
     let log = store.open_log(row.logs[0], LogSettings::default());
-    let (mut writer, files) = (Writer::new(&store), dir.path().join("logs/1"));
+    let mut writer = Writer::new(&store);
+    let files = dir.path().join("logs/1");
     while !files.exists() {
         writer.write(&log, batch()).await;
     }
@@ -315,9 +319,11 @@ async fn other_names_in_the_directory_of_the_logs_are_ignored() {
 /// misses the topic and gives it an empty log.
 #[tokio::test]
 async fn a_state_database_behind_a_link_keeps_topics_and_records_after_a_kill() {
-    let (dir, target) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let dir = tempfile::tempdir().unwrap();
+    let target = tempfile::tempdir().unwrap();
     open(dir.path()).close().await.unwrap();
-    let (link, file) = (dir.path().join(STATE_FILE), target.path().join("moved.db"));
+    let link = dir.path().join(STATE_FILE);
+    let file = target.path().join("moved.db");
     std::fs::copy(&link, &file).unwrap();
     std::fs::remove_file(&link).unwrap();
     std::os::unix::fs::symlink(&file, &link).unwrap();
@@ -328,7 +334,8 @@ async fn a_state_database_behind_a_link_keeps_topics_and_records_after_a_kill() 
     Writer::new(&store).write(&log, batch()).await;
     // The state after a kill: the topic is only in the -wal file.
     let wal = target.path().join("moved.db-wal");
-    let (left_file, left_wal) = (std::fs::read(&file).unwrap(), std::fs::read(&wal).unwrap());
+    let left_file = std::fs::read(&file).unwrap();
+    let left_wal = std::fs::read(&wal).unwrap();
     store.close().await.unwrap();
     std::fs::write(&file, left_file).unwrap();
     std::fs::write(&wal, left_wal).unwrap();

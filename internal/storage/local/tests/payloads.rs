@@ -58,7 +58,8 @@ fn wal(disk: &SimDisk) -> (usize, Vec<u8>, Vec<usize>) {
 
 /// Creates a batch that has these bytes at the start of a block when it is in a record.
 fn aligned(forged: &[u8]) -> Bytes {
-    let (at, len) = (2 * BLOCK - FIXED - ENTRY, 2 * BLOCK + forged.len());
+    let at = 2 * BLOCK - FIXED - ENTRY;
+    let len = 2 * BLOCK + forged.len();
     let mut value = vec![b'-'; len];
     let start = batch(&value).windows(4).position(|bytes| bytes == b"----").unwrap();
     value[at - start..][..forged.len()].copy_from_slice(forged);
@@ -123,7 +124,8 @@ async fn lay(forgery: Forgery) -> Laid {
     let (inode, bytes, records) = wal(&disk);
     let image = disk.image();
     store.close();
-    let (record, inside) = (records[2], records[3]);
+    let record = records[2];
+    let inside = records[3];
     assert_eq!(bytes[inside..inside + forged.len()], forged);
     let salt = u64::from_le_bytes(bytes[24..32].try_into().unwrap());
     Laid { image, inode, salt, record, inside, acknowledged, all }

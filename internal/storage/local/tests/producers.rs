@@ -56,7 +56,8 @@ async fn retries_of_thousands_are_recognised_over_checkpoints_and_restarts() {
     const PRODUCERS: i64 = 2500;
     let dir = tempfile::tempdir().unwrap();
     let mut store = open(dir.path(), 10_000);
-    let (first, second) = (store.log(1), store.log(2));
+    let first = store.log(1);
+    let second = store.log(2);
     let written = write(&mut store, &first, 0..PRODUCERS).await;
     assert!(written.iter().all(|(_, duplicate)| !duplicate));
     let again: Vec<_> = written.iter().map(|(offset, _)| (*offset, true)).collect();
@@ -70,7 +71,8 @@ async fn retries_of_thousands_are_recognised_over_checkpoints_and_restarts() {
         drop((store.log(1), store.log(2)));
         store.close();
         store = open(dir.path(), 10_000);
-        let (first, second) = (store.log(1), store.log(2));
+        let first = store.log(1);
+        let second = store.log(2);
         assert_eq!(write(&mut store, &first, 0..PRODUCERS).await, again, "after life {incarnation}");
         store.append(&second, batch(1, 50 + incarnation, &value)).await.unwrap();
     }
@@ -81,14 +83,16 @@ async fn retries_of_thousands_are_recognised_over_checkpoints_and_restarts() {
 async fn the_longest_silent_of_all_logs_goes_when_memory_is_full() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = open(dir.path(), 10);
-    let (first, second) = (store.log(1), store.log(2));
+    let first = store.log(1);
+    let second = store.log(2);
     write(&mut store, &first, 0..5).await;
     write(&mut store, &second, 0..6).await;
     assert_eq!(write(&mut store, &first, 1..5).await, [1, 2, 3, 4].map(|at| (Offset(at), true)));
     assert_eq!(write(&mut store, &first, 0..1).await, [(Offset(0), true)], "it was evicted");
     store.close();
     let mut store = open(dir.path(), 10);
-    let (first, second) = (store.log(1), store.log(2));
+    let first = store.log(1);
+    let second = store.log(2);
     assert_eq!(write(&mut store, &first, 1..5).await, [1, 2, 3, 4].map(|at| (Offset(at), true)));
     assert_eq!(write(&mut store, &second, 0..6).await, [0, 1, 2, 3, 4, 5].map(|at| (Offset(at), true)));
     write(&mut store, &second, 6..1000).await;
@@ -98,7 +102,8 @@ async fn the_longest_silent_of_all_logs_goes_when_memory_is_full() {
 
 #[tokio::test]
 async fn an_offline_reader_finds_more_producers_than_the_default_memory_holds() {
-    let (dir, default) = (tempfile::tempdir().unwrap(), Options::default());
+    let dir = tempfile::tempdir().unwrap();
+    let default = Options::default();
     let count = default.producer_bytes / PRODUCER_BYTES + 1;
     let options = Options { producer_bytes: count * PRODUCER_BYTES, wal_file_bytes: 1 << 20, ..default };
     let environment = Environment {
@@ -109,8 +114,8 @@ async fn an_offline_reader_finds_more_producers_than_the_default_memory_holds() 
     };
     let storage = LocalStorage::open(environment, dir.path(), &options).unwrap();
     let id = storage.topics().create(topic(1, 1)).await.unwrap().logs[0];
-    let (log, (appender, mut deliveries)) =
-        (storage.open_log(id, LogSettings::default()), storage.appender());
+    let log = storage.open_log(id, LogSettings::default());
+    let (appender, mut deliveries) = storage.appender();
     for producer in 0..count {
         let bytes = batch(producer as i64, 0, b"");
         let header = BatchHeader::parse(&bytes).unwrap();

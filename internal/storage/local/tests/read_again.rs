@@ -30,7 +30,8 @@ async fn bytes_are_the_same_in_tail_and_segments_and_after_a_restart() {
     let mut store = Store::open(dir.path(), &[1]);
     let mut log = store.log(1);
     log.set_settings(settings.clone());
-    let (mut all, mut starts) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut starts = Vec::new();
     for number in 0..120 {
         let batch = batch(&format!("{number:05}{}", "x".repeat(number * 577 % 90_000)), 1);
         let offset = store.append(&log, batch.clone()).await.unwrap().base_offset;

@@ -18,7 +18,8 @@ use crate::harness::{Store, batch, reads_without_waiting};
 async fn filled(dir: &Path, batches: usize, size: usize) -> (Store, Arc<LocalLog>) {
     let settings = LogSettings { segment_bytes: 64 << 20, ..LogSettings::default() };
     let mut store = Store::open(dir, &[1, 2]);
-    let (log, other) = (store.log(1), store.log(2));
+    let log = store.log(1);
+    let other = store.log(2);
     log.set_settings(settings);
     for number in 0..batches {
         store.append(&log, batch(&format!("{number:05}{}", "x".repeat(size)), 1)).await.unwrap();

@@ -63,7 +63,8 @@ async fn build(scripts: [&str; 2], later: i64) -> TempDir {
 /// Damages the batches with these offsets in the segments of the first log.
 fn lose(dir: &Path, offsets: &[i64]) {
     for path in files_of(dir, FIRST, "log") {
-        let (mut bytes, mut at) = (fs::read(&path).unwrap(), 0);
+        let mut bytes = fs::read(&path).unwrap();
+        let mut at = 0;
         while let Ok(header) = BatchHeader::parse(&bytes[at..]) {
             at += header.length;
             bytes[at - 1] ^= u8::from(offsets.contains(&header.base_offset.0));

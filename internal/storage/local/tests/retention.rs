@@ -85,7 +85,8 @@ fn batch(time: i64) -> Bytes {
 #[tokio::test]
 async fn a_quiet_log_loses_all_its_records_when_they_are_old() {
     let mut timed = TimedStore::new();
-    let (old, kept) = (timed.log(1, Some(HOUR)), timed.log(2, None));
+    let old = timed.log(1, Some(HOUR));
+    let kept = timed.log(2, None);
     timed.fill(&old, NOW - HOUR_MS / 2).await;
     timed.fill(&kept, 0).await;
     timed.clock.advance(HOUR / 4);

@@ -44,7 +44,9 @@ impl Rows {
 
     fn of(db: &ReadOnlyStateDb) -> Self {
         assert_eq!(db.problems(), []);
-        let (contents, mut group, mut offsets) = (db.contents().unwrap(), String::new(), BTreeMap::new());
+        let contents = db.contents().unwrap();
+        let mut group = String::new();
+        let mut offsets = BTreeMap::new();
         db.groups::<StateError>(|part| {
             match part {
                 GroupPart::Group(id, _) => group = id.into(),
@@ -103,7 +105,8 @@ fn acl(user: &str, permission: &str) -> AclRow {
 /// Stores topics of each kind, one record in each of the logs 1 and 2, several pages of offsets, and a schema of several pages.
 async fn fill(store: &LocalStorage) {
     store.topics().cluster_id("a-cluster").await.unwrap();
-    let (orders, deleted) = (create(store, 1, "orders", 2).await, create(store, 2, "deleted", 1).await);
+    let orders = create(store, 1, "orders", 2).await;
+    let deleted = create(store, 2, "deleted", 1).await;
     store.topics().add_partitions(orders.id, 4).await.unwrap();
     let (ordered, view) =
         (topic(3, "ordered", 2, (ORDER_VIEW, "view")), topic(4, "view", 1, (ORDER_TOPIC, "ordered")));
@@ -130,7 +133,8 @@ async fn fill(store: &LocalStorage) {
 }
 
 async fn secure(store: &LocalStorage) {
-    let (name, mechanism) = ("eve".into(), "SCRAM-SHA-256".into());
+    let name = "eve".into();
+    let mechanism = "SCRAM-SHA-256".into();
     let user = UserRow {
         name,
         mechanism,
@@ -162,7 +166,8 @@ fn repair(dir: &Path) -> (String, Rows) {
     let before = contents(dir);
     let repair = Repair::plan(dir).unwrap();
     assert!(contents(dir) == before, "the plan has changed a file");
-    let (report, kept) = (repair.to_string(), repair.apply().unwrap().unwrap());
+    let report = repair.to_string();
+    let kept = repair.apply().unwrap().unwrap();
     assert_eq!(fs::read_to_string(kept.join("report.txt")).unwrap().trim_end(), report);
     for name in ["state.db", "state.db-wal", "state.db-shm", "state.mark", "topics.list"] {
         assert!(fs::read(kept.join(name)).ok().as_ref() == before.get(&dir.join(name)), "{name}");
@@ -300,7 +305,8 @@ async fn an_outdated_database_grants_nothing_and_follows_the_list() {
 
 #[tokio::test]
 async fn the_commits_after_a_damaged_frame_are_kept() {
-    let (running, killed) = (scratch_dir(), scratch_dir());
+    let running = scratch_dir();
+    let killed = scratch_dir();
     let store = open(running.path());
     fill(&store).await;
     secure(&store).await;
@@ -316,7 +322,8 @@ async fn the_commits_after_a_damaged_frame_are_kept() {
 
 #[tokio::test]
 async fn open_transactions_without_an_id_end_as_they_were_decided() {
-    let (running, killed) = (scratch_dir(), scratch_dir());
+    let running = scratch_dir();
+    let killed = scratch_dir();
     let store = open(running.path());
     create(&store, 1, "orders", 2).await;
     let [first, second] = [1, 2].map(|id| store.open_log(LogId(id), settings()));

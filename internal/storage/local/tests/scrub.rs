@@ -33,7 +33,8 @@ fn open_scrubbing(dir: &Path) -> LocalStorage {
 }
 
 pub fn flip(path: &Path, at: usize) {
-    let (file, mut byte) = (File::options().read(true).write(true).open(path).unwrap(), [0]);
+    let file = File::options().read(true).write(true).open(path).unwrap();
+    let mut byte = [0];
     file.read_exact_at(&mut byte, at as u64).unwrap();
     file.write_all_at(&[byte[0] ^ 1], at as u64).unwrap();
 }
@@ -150,7 +151,8 @@ async fn a_damaged_batch_moves_from_the_wal_into_a_segment_and_its_log_goes_on()
         let store = open(dir.path());
         let wal = File::options().write(true).open(wal_file(dir.path())).unwrap();
         wal.write_all_at(&vec![0xff; len], at as u64).unwrap();
-        let (mut writer, log) = (Writer::new(&store), store.open_log(FIRST, settings()));
+        let mut writer = Writer::new(&store);
+        let log = store.open_log(FIRST, settings());
         for number in 10..600 {
             writer.write(&log, plain(number)).await;
         }
@@ -171,12 +173,14 @@ async fn a_damaged_batch_moves_from_the_wal_into_a_segment_and_its_log_goes_on()
 #[tokio::test]
 async fn a_batch_whose_length_and_magic_byte_are_damaged_in_the_wal_reaches_its_segment_intact() {
     let dir = quiet_directory(false).await;
-    let (store, mut record) = (open(dir.path()), vec![0; RECORD]);
+    let store = open(dir.path());
+    let mut record = vec![0; RECORD];
     let wal = File::options().read(true).write(true).open(wal_file(dir.path())).unwrap();
     wal.read_exact_at(&mut record, 5 * RECORD as u64).unwrap();
     let batch = record.windows(17).position(|it| it[..8] == 4_i64.to_be_bytes() && it[16] == 2).unwrap();
     wal.write_all_at(&[0xff; 17], (5 * RECORD + batch) as u64).unwrap();
-    let (mut writer, log) = (Writer::new(&store), store.open_log(FIRST, settings()));
+    let mut writer = Writer::new(&store);
+    let log = store.open_log(FIRST, settings());
     for number in 10..600 {
         writer.write(&log, plain(number)).await;
     }
@@ -206,7 +210,8 @@ async fn a_damaged_wal_file_and_checkpoint_are_replaced_from_memory() {
 async fn a_busy_store_has_no_false_alarms() {
     let dir = directory().await;
     let store = open_scrubbing(dir.path());
-    let (mut writer, log) = (Writer::new(&store), store.open_log(SECOND, settings()));
+    let mut writer = Writer::new(&store);
+    let log = store.open_log(SECOND, settings());
     for number in 0..1500 {
         let offset = writer.write(&log, plain(number)).await;
         if number % 200 == 0 {

@@ -61,7 +61,8 @@ impl TimedLog {
         let known = KnownLogs { live: [LOG].into(), ..KnownLogs::default() };
         let options =
             Options { arena_bytes: 16 << 20, run_bytes: 1, scrub_interval: None, ..Options::default() };
-        let (shared, gone) = (Arc::new(counting.clone()), Box::new(|_| {}));
+        let shared = Arc::new(counting.clone());
+        let gone = Box::new(|_| {});
         let store = Store::beside(shared, clock.clone(), Path::new(ROOT), &known, &options, gone).unwrap();
         let log = store.store.open_log(LOG, settings());
         Self { disk, counting, clock, store, log, times }
@@ -100,7 +101,8 @@ impl TimedLog {
     /// The first search asks for the modification time of each segment. The start has loaded those inodes.
     async fn assert_quick_after_restart(self, query: TimeQuery) -> Self {
         let it = self.restart().await;
-        let (first, second) = (it.search(query).await, it.search(query).await);
+        let first = it.search(query).await;
+        let second = it.search(query).await;
         let segments = it.log.clone().segments().await.unwrap().len() as u64;
         assert!(first <= segments + FEW_READS && second <= FEW_READS, "{query:?}: {first}, then {second}");
         it
@@ -245,7 +247,8 @@ async fn retention_believes_no_entry() {
 #[tokio::test]
 async fn a_batch_without_a_greatest_timestamp_is_found() {
     for restarts_before_closing in [false, true] {
-        let (mut it, mut lacking) = (TimedLog::empty(), batch(900).to_vec());
+        let mut it = TimedLog::empty();
+        let mut lacking = batch(900).to_vec();
         BatchMut::parse(&mut lacking).unwrap().set_max_timestamp(TimestampMs(0));
         it.append(10, batch(10)).await;
         it.append(900, lacking.into()).await;

@@ -206,7 +206,8 @@ impl SmallStore {
     async fn write_ahead(&mut self, log: usize, batches: u64, ahead_ms: i64) {
         for _ in 0..batches {
             self.clock.advance(Duration::from_millis(1));
-            let (mut builder, timestamp) = (BatchBuilder::new(), TimestampMs(self.clock.wall().0 + ahead_ms));
+            let mut builder = BatchBuilder::new();
+            let timestamp = TimestampMs(self.clock.wall().0 + ahead_ms);
             builder
                 .push(&NewRecord { timestamp, value: Some(&[b'v'; 32_500]), ..NewRecord::default() })
                 .unwrap();
@@ -283,7 +284,8 @@ async fn the_limit_holds_with_default_segments_and_keeps_the_newest_records() {
         }
         assert!(eventually(|| small.starts().iter().all(|start| *start > 0)), "the appends caused no check");
         small.settle();
-        let (used, files) = (small.disk.used(), small.disk.files().len());
+        let used = small.disk.used();
+        let files = small.disk.files().len();
         assert!(used > LIMIT * 3 / 4 && files < 400, "{logs} logs: {used} bytes in {files} files");
         let small = small.restart(|_| {});
         for log in &small.logs {
@@ -469,7 +471,8 @@ async fn new_files_of_others_allow_the_logs_no_more_space_and_never_fill_the_dis
 async fn a_large_segment_on_a_full_disk_keeps_its_end_even_if_the_broker_stops_before_the_copy() {
     let has_holes = cfg!(target_os = "linux") && env::var_os("OTTLA_PORTABLE_IO").is_none_or(|it| it != "1");
     for is_interrupted in [false, true] {
-        let (dir, disk) = (tempfile::tempdir().unwrap(), SmallDisk::on(RealDisk::new(false)));
+        let dir = tempfile::tempdir().unwrap();
+        let disk = SmallDisk::on(RealDisk::new(false));
         disk.state.lock().real_root = Some(dir.path().into());
         let clock = Arc::new(ManualClock::at(1_700_000_000_000));
         let mut small = SmallStore::open(SimDisk::recording(dir.path()), disk, clock, 1, &unlimited());
@@ -493,7 +496,8 @@ async fn a_large_segment_on_a_full_disk_keeps_its_end_even_if_the_broker_stops_b
 
 #[tokio::test]
 async fn a_slow_reader_gets_no_zeros_from_the_freed_start_of_a_segment() {
-    let (dir, disk) = (tempfile::tempdir().unwrap(), SmallDisk::on(RealDisk::new(false)));
+    let dir = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::on(RealDisk::new(false));
     disk.state.lock().real_root = Some(dir.path().into());
     let clock = Arc::new(ManualClock::at(1_700_000_000_000));
     let mut small = SmallStore::open(SimDisk::recording(dir.path()), disk, clock, 1, &limited());
@@ -536,7 +540,8 @@ async fn other_logs_do_not_fill_the_disk_while_a_large_segment_waits_for_a_trans
 
 #[tokio::test]
 async fn a_power_cut_while_a_segment_is_shortened_keeps_its_end() {
-    let (sim, clock) = (SimDisk::recording(Path::new(ROOT)), Arc::new(ManualClock::at(1_700_000_000_000)));
+    let sim = SimDisk::recording(Path::new(ROOT));
+    let clock = Arc::new(ManualClock::at(1_700_000_000_000));
     let open =
         |sim: SimDisk| SmallStore::open(sim.clone(), SmallDisk::on(sim), clock.clone(), 1, &unlimited());
     let fill = |disk: &mut SmallDiskState| disk.foreign_bytes = 6 * MIB + MIB / 4;
@@ -547,14 +552,16 @@ async fn a_power_cut_while_a_segment_is_shortened_keeps_its_end() {
     small.wait_an_hour();
     small.reach(&[33]);
     small.store.close();
-    let (record, mut was_resumed) = (sim.record(), false);
+    let record = sim.record();
+    let mut was_resumed = false;
     for at in first..=record.ops().len() {
         let mut small =
             open(SimDisk::from_image(PowerCut::new(&record, at, NOTHING).image(Path::new(ROOT), at as u64)));
         let start = small.starts()[0];
         assert!(matches!(start, 0 | 33), "{start} after step {at}");
         if start == 33 && small.disk.used() > 2 * MIB && !was_resumed {
-            (small, was_resumed) = (small.restart(fill), true);
+            small = small.restart(fill);
+            was_resumed = true;
             small.wait_an_hour();
             small.reach(&[33]);
         }
@@ -632,10 +639,12 @@ async fn the_copy_that_the_cleaner_is_writing_costs_no_other_records() {
 
 #[tokio::test]
 async fn a_lack_of_inodes_is_named_and_ends_when_enough_are_free() {
-    let (dir, disk) = (tempfile::tempdir().unwrap(), SmallDisk::on(RealDisk::new(false)));
+    let dir = tempfile::tempdir().unwrap();
+    let disk = SmallDisk::on(RealDisk::new(false));
     let open = |free_inodes, refuses_new_files| {
         *disk.state.lock() = SmallDiskState { free_inodes, refuses_new_files, ..SmallDiskState::default() };
-        let (clock, random) = (Arc::new(ManualClock::at(0)), Arc::new(SeededRandom::new(1)));
+        let clock = Arc::new(ManualClock::at(0));
+        let random = Arc::new(SeededRandom::new(1));
         let environment = Environment {
             disk: disk.clone(),
             clock,
@@ -715,7 +724,8 @@ async fn a_timestamp_that_stops_retention_shows_until_its_time_is_near() {
 #[test]
 fn deleted_records_that_wait_for_the_bucket_cost_no_other_records() {
     harness::simulated(async || {
-        let (dir, disk) = (tempfile::tempdir().unwrap(), SmallDisk::on(RealDisk::new(false)));
+        let dir = tempfile::tempdir().unwrap();
+        let disk = SmallDisk::on(RealDisk::new(false));
         let environment = Environment {
             disk: disk.clone(),
             clock: Arc::new(SystemClock::new()),
@@ -723,7 +733,8 @@ fn deleted_records_that_wait_for_the_bucket_cost_no_other_records() {
             faults: Arc::new(|fault: &str| panic!("{fault}")),
         };
         let store = LocalStorage::open(environment, dir.path(), &limited()).unwrap();
-        let (_capture, mut writer) = (store.capture(), fixture::Writer::new(&store));
+        let _capture = store.capture();
+        let mut writer = fixture::Writer::new(&store);
         let row = store.topics().create(ottla_conformance::topic(1, 2)).await.unwrap();
         let [kept, purged] = [0, 1].map(|at| store.open_log(row.logs[at], expendable()));
         [&kept, &purged].into_iter().for_each(|log| deletion_notes(&**log).set_hold(NO_READER));

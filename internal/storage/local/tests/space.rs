@@ -82,7 +82,8 @@ async fn no_batch_overtakes_one_that_found_the_disk_full() {
 #[tokio::test]
 async fn large_batches_keep_the_write_ahead_log_within_its_limit() {
     let root = Path::new("/data");
-    let (wal_max, large) = (256 << 10, 100 << 10);
+    let wal_max = 256 << 10;
+    let large = 100 << 10;
     let options = Options {
         arena_bytes: 16 << 20,
         wal_file_bytes: 32 << 10,

@@ -51,7 +51,8 @@ async fn a_restart_keeps_everything() {
 /// overwrites its segments. The checkpoint must still list it.
 #[tokio::test]
 async fn a_log_that_the_start_was_not_told_of_stays_as_it_is() {
-    let (root, disk) = (Path::new("/data"), SimDisk::recording(Path::new("/data")));
+    let root = Path::new("/data");
+    let disk = SimDisk::recording(Path::new("/data"));
     let options = Options {
         arena_bytes: 16 << 20,
         wal_file_bytes: 64 << 10,
@@ -228,7 +229,8 @@ fn open_without_name(dir: &std::path::Path) -> Vec<std::path::PathBuf> {
 async fn the_space_of_removed_files_is_given_back() {
     let dir = tempfile::tempdir().unwrap();
     let mut store = Store::open(dir.path(), &[1, 2]);
-    let (retained, deleted) = (store.log(1), store.log(2));
+    let retained = store.log(1);
+    let deleted = store.log(2);
     let settings = LogSettings { segment_bytes: 1 << 20, ..LogSettings::default() };
     retained.set_settings(settings.clone());
     let big = "x".repeat(100_000);

@@ -19,7 +19,8 @@ async fn many_small_batches_are_read_at_once_after_a_start() {
     let known = KnownLogs { live: [LogId(1), LogId(2)].into(), ..KnownLogs::default() };
     let disk = Arc::new(SimDisk::recording(Path::new(ROOT)));
     let mut store = Store::on(disk.clone(), Path::new(ROOT), &known, &Options::default()).unwrap();
-    let (log, other) = (store.log(1), store.log(2));
+    let log = store.log(1);
+    let other = store.log(2);
     for i in 0..COUNT {
         store.append(&log, batch(&i.to_string(), 1)).await.unwrap();
         if i % 10 == 0 {

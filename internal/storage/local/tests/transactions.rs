@@ -86,8 +86,9 @@ impl Model {
 
 #[tokio::test]
 async fn aborted_transactions_survive_starts_and_deletions_and_damage_is_noticed() {
-    let (dir, random, mut model) =
-        (tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(), SeededRandom::new(1), Model::default());
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let random = SeededRandom::new(1);
+    let mut model = Model::default();
     let open = |segment_bytes| {
         let options = Options {
             run_bytes: 2000,
@@ -142,7 +143,8 @@ async fn aborted_transactions_survive_starts_and_deletions_and_damage_is_noticed
 #[tokio::test]
 async fn retention_may_delete_the_start_of_an_open_or_aborted_transaction() {
     const NOW: i64 = 1_700_000_000_000;
-    let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::at(NOW)));
+    let dir = tempfile::tempdir().unwrap();
+    let clock = Arc::new(ManualClock::at(NOW));
     // Each batch gets a segment of its own.
     let settings = LogSettings {
         segment_bytes: 100,

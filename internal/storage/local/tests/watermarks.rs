@@ -20,12 +20,15 @@ pub const RECORD: usize = BLOCK;
 
 /// A data directory with ten batches that are only in the WAL.
 pub async fn quiet_directory(is_killed: bool) -> TempDir {
-    let (dir, killed) = (tempdir().unwrap(), tempdir().unwrap());
+    let dir = tempdir().unwrap();
+    let killed = tempdir().unwrap();
     let store = open(dir.path());
-    let (id, name) = (TopicId([9; 16]), "orders".into());
+    let id = TopicId([9; 16]);
+    let name = "orders".into();
     let topic = NewTopic { id, name, partitions: 1, settings: [].into(), replicas: None };
     store.topics().create(topic).await.unwrap();
-    let (mut writer, log) = (Writer::new(&store), store.open_log(FIRST, settings()));
+    let mut writer = Writer::new(&store);
+    let log = store.open_log(FIRST, settings());
     for number in 0..10 {
         writer.write(&log, plain(number)).await;
     }
@@ -112,7 +115,8 @@ async fn a_start_replaces_damaged_watermarks() {
 
 #[tokio::test]
 async fn an_older_checkpoint_file_is_refused() {
-    let (dir, older) = (quiet_directory(false).await, tempdir().unwrap());
+    let dir = quiet_directory(false).await;
+    let older = tempdir().unwrap();
     let checkpoint = dir.path().join("checkpoint");
     fixture::copy(&checkpoint, older.path());
     open(dir.path()).close().await.unwrap();
@@ -126,7 +130,8 @@ async fn an_older_checkpoint_file_is_refused() {
 async fn a_start_notices_the_damaged_last_write_that_it_drops() {
     let dir = quiet_directory(true).await;
     fs::remove_file(dir.path().join(WAL_MARK)).unwrap();
-    let (disk, whole) = (RealDisk::new(false), fs::read(wal_file(dir.path())).unwrap());
+    let disk = RealDisk::new(false);
+    let whole = fs::read(wal_file(dir.path())).unwrap();
     let checkpoint = ottla_storage_files::checkpoint::Checkpoint::default();
     // The magic, the CRC, the file's sequence, the record's number, and a batch.
     for at in [None, Some(0), Some(8), Some(16), Some(24), Some(500)] {

@@ -44,7 +44,8 @@ impl Folder {
         turns: &Arc<Semaphore>,
         work: impl FnOnce(&Root) -> io::Result<T> + Send + 'static,
     ) -> Result<T, ObjectError> {
-        let (turn, root) = (turns.clone().acquire_owned().await, self.root.clone());
+        let turn = turns.clone().acquire_owned().await;
+        let root = self.root.clone();
         let result = spawn_blocking(move || {
             let _turn = turn;
             work(&root)
@@ -100,7 +101,8 @@ impl Objects for Folder {
     }
 
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, ObjectError> {
-        let (prefix, after) = (prefix.to_owned(), after.unwrap_or_default().to_owned());
+        let prefix = prefix.to_owned();
+        let after = after.unwrap_or_default().to_owned();
         self.call(&self.reads, move |root| {
             fs::metadata(&root.0)?;
             let mut page = BinaryHeap::new();
@@ -165,7 +167,8 @@ impl Root {
     }
 
     fn delete(&self, keys: &[String]) -> io::Result<()> {
-        let (mut result, mut dirs) = (Ok(()), BTreeSet::default());
+        let mut result = Ok(());
+        let mut dirs = BTreeSet::default();
         for key in keys {
             result = result.and(if_found(fs::remove_file(self.path(key)?)).map(drop));
             dirs.insert(key.rsplit_once('/').map_or("", |(dir, _)| dir));

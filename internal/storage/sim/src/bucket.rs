@@ -104,9 +104,10 @@ impl Objects for SimHost {
             }
             return Err(ObjectError::Failed("413 Content Too Large".into()));
         }
-        let (key, mut bytes) = (key.to_owned(), pieces.concat());
-        let (chance, is_checked) =
-            (&self.cluster.chance, self.cluster.tables.lock().flaw != Some(Flaw::NoChecksum));
+        let key = key.to_owned();
+        let mut bytes = pieces.concat();
+        let chance = &self.cluster.chance;
+        let is_checked = self.cluster.tables.lock().flaw != Some(Flaw::NoChecksum);
         if key.starts_with("o/") && chance.happens(|faults| faults.damage) {
             if is_checked {
                 return Err(ObjectError::Failed("XAmzContentSHA256Mismatch".into()));
@@ -149,7 +150,8 @@ impl Objects for SimHost {
 
     async fn replace(&self, key: &str, bytes: Bytes, seen: Option<&Revision>) -> Result<bool, ObjectError> {
         self.stall(key).await;
-        let (key, seen) = (key.to_owned(), seen.map(|it| it.bytes.clone()));
+        let key = key.to_owned();
+        let seen = seen.map(|it| it.bytes.clone());
         self.call_bucket(move |objects| {
             let is_unchanged = objects.get(&key) == seen.as_ref();
             objects.extend(is_unchanged.then(|| (key.clone(), bytes.clone())));

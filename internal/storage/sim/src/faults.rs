@@ -81,7 +81,8 @@ impl Chance {
             |most: Duration| Duration::from_millis(self.random.next_u64() % (most.as_millis() as u64 + 1));
         if !self.happens(share) {
             // One wait is enough to let other tasks come in between, and costs half as much as two.
-            let (time, none) = (up_to(faults.latency), Duration::ZERO);
+            let time = up_to(faults.latency);
+            let none = Duration::ZERO;
             let is_before = self.random.next_u64().is_multiple_of(2);
             return if is_before {
                 CallOutcome::Answered(time, none)

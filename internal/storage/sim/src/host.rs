@@ -66,7 +66,9 @@ impl SimHost {
 
     /// The dependencies that [`open`](Self::open) gives to the storage. A test can replace some, such as the clock.
     pub fn environment(&self) -> Environment {
-        let (host, spawner, state) = (Arc::new(self.clone()), self.clone(), self.state.clone());
+        let host = Arc::new(self.clone());
+        let spawner = self.clone();
+        let state = self.state.clone();
         Environment {
             database: host.clone(),
             objects: host.clone(),
@@ -105,8 +107,9 @@ impl SimHost {
     pub fn kill(&self) {
         let mut state = self.state.lock();
         state.is_dead = true;
-        let (tasks, opened, is_noticed) =
-            (mem::take(&mut state.tasks), state.opened.take(), !state.lacks_database);
+        let tasks = mem::take(&mut state.tasks);
+        let opened = state.opened.take();
+        let is_noticed = !state.lacks_database;
         drop(state);
         tasks.iter().for_each(AbortHandle::abort);
         opened.inspect(|connections| connections.close(is_noticed));
@@ -115,7 +118,8 @@ impl SimHost {
     /// Looks like [`kill`](Self::kill) to the rest of the cluster, but the tasks go on, so that the storage can still close.
     pub fn disconnect(&self) {
         let mut state = self.state.lock();
-        (state.lacks_database, state.lacks_bucket) = (true, true);
+        state.lacks_database = true;
+        state.lacks_bucket = true;
         let opened = state.opened.take();
         drop(state);
         opened.inspect(|connections| connections.close(true));
@@ -217,7 +221,8 @@ impl SimHost {
     /// Makes the host believe that this much more time has passed, as after a suspension.
     pub fn set_skipped_time(&self, skipped_ms: i64) {
         let mut state = self.state.lock();
-        (state.clock_error_ms, state.skipped_ms) = (skipped_ms, skipped_ms);
+        state.clock_error_ms = skipped_ms;
+        state.skipped_ms = skipped_ms;
     }
 
     /// The reason that the storage has given for stopping the broker.

@@ -109,7 +109,8 @@ impl Session {
         &self,
         call: C,
     ) -> impl FnOnce() -> Result<T, Lost> + use<T, C> {
-        let (tables, connections) = (self.host.cluster.tables.clone(), self.connections.clone());
+        let tables = self.host.cluster.tables.clone();
+        let connections = self.connections.clone();
         move || {
             let mut tables = tables.lock();
             tables.work.calls += 1;
@@ -131,7 +132,8 @@ impl Session {
             } {
                 CallOutcome::Answered(before, after) => {
                     pause(before).await;
-                    let (result, delay) = (apply(), self.host.state.lock().answer_delay);
+                    let result = apply();
+                    let delay = self.host.state.lock().answer_delay;
                     pause(after + delay).await;
                     self.wait_while(&|| self.host.state.lock().loses_answers).await?;
                     result
@@ -200,7 +202,8 @@ impl Session {
 #[async_trait]
 impl Meta for Session {
     async fn join(&self, node: &Node, condition: Condition) -> Result<bool, Lost> {
-        let (incarnation, node) = (self.connections.incarnation, node.clone());
+        let incarnation = self.connections.incarnation;
+        let node = node.clone();
         let answers_calls = !self.host.state.lock().lacks_calls;
         let is_added =
             self.read(move |tables| tables.join(incarnation, node, condition, answers_calls)).await?;
@@ -431,7 +434,8 @@ impl Meta for Session {
     }
 
     async fn commit(&self, objects: &[ObjectRow]) -> Result<u64, Lost> {
-        let (incarnation, objects) = (self.connections.incarnation, objects.to_vec());
+        let incarnation = self.connections.incarnation;
+        let objects = objects.to_vec();
         if self.host.cluster.tables.lock().flaw == Some(Flaw::EarlyAnswer) {
             let store = move |tables: &mut Tables| {
                 tables.hold(incarnation).map(|()| tables.commit(incarnation, objects))

@@ -363,9 +363,11 @@ impl Tables {
         self.work.log_updates += logs.len();
         for new in &logs {
             let Some((_, row)) = self.logs.get_mut(&new.id) else { continue };
-            (row.start, row.cut) = (row.start.max(new.start), row.cut.max(new.cut));
+            row.start = row.start.max(new.start);
+            row.cut = row.cut.max(new.cut);
             if new.state_end >= row.state_end {
-                (row.state_end, row.state) = (new.state_end, new.state.clone());
+                row.state_end = new.state_end;
+                row.state = new.state.clone();
             }
         }
         object.into_iter().for_each(|row| self.add_object(row));

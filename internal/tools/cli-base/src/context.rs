@@ -127,7 +127,8 @@ impl Context {
             Vec::from(layers.map(|layer| layer.into_iter().map(plain_property).collect::<BTreeMap<_, _>>()));
         let addresses = layers.iter().rev().find_map(|it| it.get(BOOTSTRAP).or(it.get(BROKER_LIST)));
         let seeds = seeds(addresses.map_or("localhost", String::as_str));
-        let (format, cluster_flags) = (options.output, options.cluster_flags());
+        let format = options.output;
+        let cluster_flags = options.cluster_flags();
         Ok(Self {
             format,
             seeds,
@@ -209,7 +210,8 @@ impl Context {
 
     /// The settings of [`Context::client`].
     pub fn config(&self, defaults: &[(&str, &str)], flags: &[(&str, &str)]) -> Result<Config> {
-        let (seeds, timeout) = (self.seeds.join(","), self.timeout().as_millis().to_string());
+        let seeds = self.seeds.join(",");
+        let timeout = self.timeout().as_millis().to_string();
         let ours = [("client.id", "ottla"), (TIMEOUT, &timeout)];
         let users = self.given.layers.iter().flatten().map(|(name, value)| (name.as_str(), value.as_str()));
         let users = users.filter(|(name, _)| !properties_file::is_for_other_program(name));

@@ -16,7 +16,8 @@ impl std::str::FromStr for Separator {
 pub fn unescaped(text: &str) -> Result<Vec<u8>, &'static str> {
     const KNOWN: &str = r"the escapes are \n, \r, \t, \0, \\ and \xNN";
     let digit = |byte: Option<u8>| byte.and_then(|it| char::from(it).to_digit(16)).ok_or(KNOWN);
-    let (mut rest, mut bytes) = (text.bytes(), Vec::new());
+    let mut rest = text.bytes();
+    let mut bytes = Vec::new();
     while let Some(byte) = rest.next() {
         bytes.push(match byte {
             b'\\' => match rest.next() {

@@ -81,7 +81,8 @@ pub(crate) async fn held_back(
     let places = || partitions.iter().map(|(topic, number)| (topic.clone(), *number, OffsetSpec::Latest));
     let ends: Result<Vec<_>, _> =
         admin.list_offsets(places()).await?.into_iter().map(|(.., end)| end).collect();
-    let (ends, stable) = (ends?, admin.list_offsets_with(IsolationLevel::ReadCommitted, places()).await?);
+    let ends = ends?;
+    let stable = admin.list_offsets_with(IsolationLevel::ReadCommitted, places()).await?;
     let mut held = Vec::new();
     for (end, (topic, number, stable)) in ends.into_iter().zip(stable) {
         let offset = stable?.offset.filter(|it| Some(*it) < end.offset);

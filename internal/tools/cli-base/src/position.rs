@@ -64,7 +64,8 @@ impl Position {
             Self::End => bound(OffsetSpec::Latest).await?,
             Self::Offset(offset) => vec![offset; partitions.len()],
             Self::BeforeEnd(count) => {
-                let (starts, ends) = (bound(OffsetSpec::Earliest).await?, bound(OffsetSpec::Latest).await?);
+                let starts = bound(OffsetSpec::Earliest).await?;
+                let ends = bound(OffsetSpec::Latest).await?;
                 let gaps = gaps(admin, partitions, ends.iter().copied()).await?;
                 let logs = starts.into_iter().zip(ends).zip(gaps);
                 logs.map(|((start, end), gaps)| gaps.shift(end, -count).max(start)).collect()

@@ -16,7 +16,8 @@ pub fn read_file(path: &Path, fallback: Fallback) -> Result<String, Failure> {
 
 /// Reads and decodes a file of at most `mib_max` MiB.
 pub fn read_up_to(path: &Path, fallback: Fallback, mib_max: u64) -> Result<String, Failure> {
-    let (name, mut bytes) = (path.display(), Vec::new());
+    let name = path.display();
+    let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take((mib_max << 20) + 1).read_to_end(&mut bytes))
         .map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;

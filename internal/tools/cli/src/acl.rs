@@ -155,8 +155,8 @@ pub(crate) fn as_added(acl: &Acl) -> Option<Acl> {
 pub(crate) fn in_words(acl: &Acl) -> String {
     let Acl { principal, name, host, .. } = acl;
     let permission = if acl.permission == AclPermission::Allow { "allow" } else { "deny" };
-    let (operation, kind) =
-        (operation_name(acl.operation).unwrap_or("unknown"), resource_name(acl.resource_type));
+    let operation = operation_name(acl.operation).unwrap_or("unknown");
+    let kind = resource_name(acl.resource_type);
     let prefix = if acl.pattern == AclPattern::Prefixed { "prefix " } else { "" };
     let from = if host == "*" { String::new() } else { format!(" from {host}") };
     format!("{principal}: {permission} {operation} on {kind} {prefix}{name}{from}")
@@ -243,7 +243,8 @@ impl Flags {
             Failure::usage(format!("name {what}"))
                 .hint("An example: ottla acl add --user shop --consumer --topic orders --group billing")
         };
-        let (principals, resources) = (self.principals(), self.resources());
+        let principals = self.principals();
+        let resources = self.resources();
         if principals.is_empty() || resources.is_empty() {
             return Err(missing("a user and a resource"));
         }
@@ -357,7 +358,8 @@ pub fn warn_of_flaws(acls: &BTreeSet<Acl>) {
 fn table(acls: &BTreeSet<Acl>) -> Table {
     let rows = acls.iter().map(|acl| {
         let permission = if acl.permission == AclPermission::Allow { "allow" } else { "deny" };
-        let (operation, kind) = (operation_name(acl.operation), resource_name(acl.resource_type));
+        let operation = operation_name(acl.operation);
+        let kind = resource_name(acl.resource_type);
         let is_prefix = acl.pattern == AclPattern::Prefixed;
         row![&acl.principal, permission, operation, kind, &*acl.name, is_prefix, &acl.host]
     });

@@ -46,11 +46,13 @@ impl ClientConfig {
     pub async fn find(kind: ClientKind, context: &Context, admin: &Admin) -> Result<Self> {
         let first = |names: &[&str]| names.iter().find_map(|it| context.property(it)).map(str::trim);
         let protocol = first(&["security.protocol"]).unwrap_or_default().to_uppercase();
-        let (mut addresses, mut has_tls) = (context.seeds.clone(), protocol.ends_with("SSL"));
+        let mut addresses = context.seeds.clone();
+        let mut has_tls = protocol.ends_with("SSL");
         if kind == ClientKind::Mqtt {
             let (port, is_encrypted) = mqtt_port(admin).await?;
             let host = addresses.first().and_then(|it| it.rsplit_once(':')).unwrap_or_default().0;
-            (addresses, has_tls) = (vec![format!("{host}:{port}")], is_encrypted);
+            addresses = vec![format!("{host}:{port}")];
+            has_tls = is_encrypted;
         } else if !protocol.starts_with("SASL") {
             return Err(Failure::usage(format!(
                 "the listener at {} takes no passwords",
@@ -105,7 +107,8 @@ impl ClientConfig {
 
     fn java(&self, user: &str, password: &str) -> Vec<String> {
         let module = if self.mechanism == "PLAIN" { "plain.Plain" } else { "scram.Scram" };
-        let (user, password) = (jaas_string(user), jaas_string(password));
+        let user = jaas_string(user);
+        let password = jaas_string(password);
         let mut lines = self.properties();
         lines.push(format!(
             "sasl.jaas.config=org.apache.kafka.common.security.{module}LoginModule required \

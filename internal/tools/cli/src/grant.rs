@@ -80,7 +80,8 @@ impl Grant {
     pub fn sentences(&self) -> Vec<String> {
         let Self { user, kafka_topics, groups, mqtt_names } = self;
         let kafka = (!kafka_topics.is_empty()).then(|| {
-            let (topics, groups) = (kafka_topics.join(" and "), groups.join(" or "));
+            let topics = kafka_topics.join(" and ");
+            let groups = groups.join(" or ");
             format!("{user} may produce to {topics}, and consume in the group {groups}.")
         });
         let mqtt = mqtt_names.iter().map(|name| {

@@ -157,7 +157,8 @@ pub async fn run(command: Command, context: &Context) -> Result {
             let (call, done) =
                 if delete { ("delete_session", "Deleted the session of") } else { ("kick", "Disconnected") };
             if delete {
-                let (name, backlog) = (terminal::escaped(&client_id), session.backlog);
+                let name = terminal::escaped(&client_id);
+                let backlog = session.backlog;
                 consent.ask(&format!("Delete the session of {name}, with a backlog of {backlog}?"))?;
             }
             operator::call::<Value>(&server.admin, broker, &json!({ call: session.name() })).await?;
@@ -170,7 +171,8 @@ pub async fn run(command: Command, context: &Context) -> Result {
 impl Server {
     /// Reads all pages of a list.
     async fn list<T: DeserializeOwned>(&self, call: &str, subject: &Value) -> Result<Vec<T>> {
-        let (mut items, mut after) = (Vec::new(), None);
+        let mut items = Vec::new();
+        let mut after = None;
         loop {
             let call = json!({ call: [subject, { "after": after, "limit": PAGE_ITEMS }] });
             let page: Page<T> = operator::call(&self.admin, self.broker, &call).await?;
@@ -217,8 +219,10 @@ impl Server {
     }
 
     fn row(&self, it: &Session) -> Vec<Cell> {
-        let (since, expires) = (self.time(it.since), self.time(it.expires));
-        let (address, version) = (it.address.as_ref(), it.version.as_ref());
+        let since = self.time(it.since);
+        let expires = self.time(it.expires);
+        let address = it.address.as_ref();
+        let version = it.version.as_ref();
         row![
             &it.client_id,
             &it.user,

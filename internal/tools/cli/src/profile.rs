@@ -89,7 +89,8 @@ pub fn run(command: Command) -> Result {
 }
 
 fn list(file: &ProfileFile, format: Format) -> Result {
-    let (mut table, current) = (Table::new(&["profile", "current", "brokers", "user"]), file.current()?);
+    let mut table = Table::new(&["profile", "current", "brokers", "user"]);
+    let current = file.current()?;
     for name in file.names()? {
         let context = Context::new(&Options::one_of_two(None, Some(name.clone()), None, None, format))?;
         let user = context.user();

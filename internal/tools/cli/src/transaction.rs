@@ -103,7 +103,8 @@ async fn describe(admin: &Admin, ids: &[String], context: &Context) -> Result {
         let started =
             it.start_timestamp.and_then(|ms| Some(format!("{:.0}", Timestamp::from_millisecond(ms).ok()?)));
         let partitions = it.partitions.iter().map(|(topic, number)| format!("{topic}:{number}").into());
-        let (epoch, timeout) = (i64::from(it.producer_epoch), i64::try_from(it.timeout.as_millis()).ok());
+        let epoch = i64::from(it.producer_epoch);
+        let timeout = i64::try_from(it.timeout.as_millis()).ok();
         table.push(row![
             id,
             it.state,

@@ -267,7 +267,8 @@ pub(crate) async fn check_new_user(admin: &Admin, name: &str) -> Result<bool> {
 
 /// Returns the number of closed connections, or `None` after it has reported the failure of a broker.
 async fn disconnect(name: &str, admin: &Admin, context: &Context) -> Result<Option<usize>> {
-    let (call, mut count) = (json!({ "disconnect_user": name }), 0);
+    let call = json!({ "disconnect_user": name });
+    let mut count = 0;
     for broker in operator::brokers(admin).await? {
         let answer = context.check(operator::call::<Closed>(admin, broker, &call).await);
         count += answer.map_or(0, |answer| answer.connections);

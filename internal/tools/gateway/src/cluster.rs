@@ -53,7 +53,8 @@ impl Cluster {
         port_count: usize,
         file: Option<PathBuf>,
     ) -> io::Result<Self> {
-        let (mut text, list) = (String::new(), seeds.join(","));
+        let mut text = String::new();
+        let list = seeds.join(",");
         let failed = |error| file_error(file.as_deref().unwrap_or(Path::new("")), &error);
         if let Some(path) = file.as_ref().filter(|path| path.exists()) {
             if !path.is_file() {
@@ -86,7 +87,8 @@ impl Cluster {
 
     /// Tries the seeds and the known brokers, except one that has just failed. Returns the address too.
     pub(crate) async fn connect_to_any(&self, except: Option<&str>) -> Result<(Peer, String)> {
-        let (first, mut attempts) = (self.preferred.load(Relaxed), Vec::new());
+        let first = self.preferred.load(Relaxed);
+        let mut attempts = Vec::new();
         for index in (first..self.seeds.len() + self.port_count).chain(0..first) {
             let address =
                 self.seeds.get(index).cloned().or_else(|| self.address(index - self.seeds.len() + 1));
@@ -124,7 +126,8 @@ impl Cluster {
         let has_changed = mem::take(&mut self.ports.lock().has_changed);
         let Some(file) = self.file.as_ref().filter(|_| has_changed) else { return Ok(()) };
         let file = file.lock().await;
-        let (path, text) = (file.clone(), self.ports.lock().text(&self.seeds.join(",")));
+        let path = file.clone();
+        let text = self.ports.lock().text(&self.seeds.join(","));
         spawn_blocking(move || replace(&path, &text)).await.map_err(|_| Error::Ended)?.map_err(|error| {
             self.ports.lock().has_changed = true;
             Error::State(file_error(&file, &error))
@@ -138,7 +141,8 @@ pub(crate) async fn first_answer<T, F: Future<Output = Result<T, ottla_client::E
     attempts: Vec<F>,
     mut failed: impl FnMut(ottla_client::Error),
 ) -> Result<Option<T>, ottla_client::Error> {
-    let (mut attempts, mut running) = (attempts.into_iter(), Vec::<Pin<Box<F>>>::new());
+    let mut attempts = attempts.into_iter();
+    let mut running = Vec::<Pin<Box<F>>>::new();
     loop {
         running.extend(attempts.next().map(Box::pin));
         if running.is_empty() {

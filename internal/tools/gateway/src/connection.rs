@@ -53,8 +53,8 @@ impl Connection {
     /// Also fails if a remembered address has led to another cluster.
     pub(crate) async fn check_admitted(&mut self, call: &Call) -> Result {
         if !self.is_admitted {
-            let (header, request) =
-                (call.clone(), MetadataRequest { topics: Some(Vec::new()), ..Default::default() });
+            let header = call.clone();
+            let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
             self.ask(0, Arc::new(move |allowance| allowance.for_broker(&header, METADATA_VERSION, &request)))
                 .await?;
             // The client may have left already, after a request with acks=0.

@@ -74,7 +74,8 @@ mod tests {
 
     #[test]
     fn each_kind_has_one_warning_per_interval() {
-        let (notices, now) = (Notices::default(), Instant::now());
+        let notices = Notices::default();
+        let now = Instant::now();
         let errors = [Error::NoPort(1), Error::NoPort(2), Error::Slow, Error::NoPort(3), Error::Ended];
         assert_eq!(errors.map(|it| notices.admit(&it, now)), [Some(0), None, Some(0), None, None]);
         assert_eq!(notices.admit(&Error::NoPort(4), now + INTERVAL), Some(2));

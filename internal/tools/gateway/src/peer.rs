@@ -113,11 +113,13 @@ impl Peer {
         if head.is_whole() {
             return Ok(Frame::small(head.bytes));
         }
-        let (Head { mut bytes, size }, Memory { arriving, requests, .. }) = (head, memory);
+        let Head { mut bytes, size } = head;
+        let Memory { arriving, requests, .. } = memory;
         if size > requests.budget.total() {
             return Err(Error::Memory);
         }
-        let (mut pool, mut held) = (arriving, arriving.reserve(0).await?);
+        let mut pool = arriving;
+        let mut held = arriving.reserve(0).await?;
         while bytes.len() < size {
             tokio::select! {
                 biased;

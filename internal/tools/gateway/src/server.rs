@@ -55,7 +55,8 @@ impl Gateway {
     /// The file of ports or a listener is unusable, or there are fewer than two listeners.
     pub fn new(config: Config) -> io::Result<Self> {
         let Config { advertise, tls, seeds, links, state, .. } = config;
-        let (mut listeners, mut addresses) = (Vec::new(), Vec::new());
+        let mut listeners = Vec::new();
+        let mut addresses = Vec::new();
         for listener in config.listeners {
             listener.set_nonblocking(true)?;
             addresses.push(listener.local_addr()?);

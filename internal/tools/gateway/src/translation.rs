@@ -53,12 +53,14 @@ impl Translator {
                 Err(error) => return Err(error),
             }
         }
-        let (mut wanted, most) = (usual_memory(size), self.pool.budget.total());
+        let mut wanted = usual_memory(size);
+        let most = self.pool.budget.total();
         loop {
             let mut allowance =
                 Allowance { left: wanted.min(most), is_inline: false, is_largest: wanted >= most };
             let core = self.cores.clone().acquire_owned().await;
-            let (reservation, translation) = (self.pool.reserve(allowance.left).await?, translation.clone());
+            let reservation = self.pool.reserve(allowance.left).await?;
+            let translation = translation.clone();
             // The thread keeps the memory and the core until it has finished, even if the connection ends.
             match spawn_blocking(move || (translation(&mut allowance), reservation, core)).await {
                 Ok((Err(Error::Memory), ..)) if wanted < most => wanted = wanted.saturating_mul(2),

@@ -130,7 +130,8 @@ impl Peers {
     /// Watches until the process ends. Each server gets a thread, because stand-ins do not share their nodes.
     pub fn watch(self: &Arc<Self>, report: impl Fn(Meeting) + Clone + Send + 'static) {
         for server in self.servers.clone() {
-            let (peers, report) = (self.clone(), report.clone());
+            let peers = self.clone();
+            let report = report.clone();
             // The start has warned of other brokers already.
             let _ = thread::Builder::new().name("zookeeper".into()).spawn(move || {
                 // The name `localhost` always exists, so it is no sign of a server.

@@ -87,7 +87,8 @@ pub fn report_unread_file(container: &Container, findings: &mut Findings) {
     if !container.has(BOOTSTRAP_FILE) {
         return;
     }
-    let (mut properties, mut faults) = (Properties::default(), Findings::default());
+    let mut properties = Properties::default();
+    let mut faults = Findings::default();
     properties.set_all(BOOTSTRAP_FILE, read_file(container, BOOTSTRAP_FILE, &mut faults), &mut faults);
     let advice = format!("the broker reads {BOOTSTRAP_FILE} only with `command: redpanda start`");
     match properties.has_sasl

@@ -25,7 +25,10 @@ fn parse_one(text: &str, name: Option<&str>, random: &dyn Random) -> Result<User
     let (mechanism, options) = text.split_once("=[").ok_or(SYNTAX)?;
     let mechanism = Mechanism::ALL.into_iter().find(|it| it.name() == mechanism.trim()).ok_or(SYNTAX)?;
     let decode = |value| STANDARD.decode(value).map_err(|_| "salt and saltedpassword must be in Base64");
-    let (mut name, mut password, mut salt, mut salted) = (name, None, None, None);
+    let mut name = name;
+    let mut password = None;
+    let mut salt = None;
+    let mut salted = None;
     let mut iterations = ITERATIONS_DEFAULT;
     for option in options.split(',') {
         let (key, value) = option.split_once('=').ok_or(SYNTAX)?;

@@ -44,7 +44,8 @@ impl AclNotes {
 
     /// Keeps the full notes that are still right, so that a small change needs few requests.
     fn pack(&self, fingerprints: &BTreeSet<u64>) -> BTreeSet<Acl> {
-        let (mut notes, mut rest) = (BTreeSet::new(), fingerprints.clone());
+        let mut notes = BTreeSet::new();
+        let mut rest = fingerprints.clone();
         for note in &self.stored {
             let listed = Vec::from_iter(fingerprints_in(note));
             if listed.len() == FINGERPRINTS_PER_NOTE && listed.iter().all(|it| rest.contains(it)) {

@@ -47,7 +47,8 @@ pub async fn last_records(mirror: &Mirror, all: &mut Progresses) -> Result {
         let Some((source, target)) = mirror.notes.check(source).zip(mirror.notes.check(target)) else {
             return false;
         };
-        let (source, target) = (source.unwrap_or_default(), target.unwrap_or_default());
+        let source = source.unwrap_or_default();
+        let target = target.unwrap_or_default();
         // Compaction keeps the last record. Only a tombstone or a record without a key can go, if a marker follows it.
         let lasting = source.last_key_value().filter(|(offset, digest)| {
             !has_grown
@@ -81,7 +82,8 @@ pub async fn last_records(mirror: &Mirror, all: &mut Progresses) -> Result {
 /// The same for a target with other offsets: the last records before the mirror's position must be the last ones that it has
 /// copied. Otherwise the source was truncated, and has grown again.
 pub async fn last_renumbered(mirror: &Mirror, all: &mut Progresses) -> Result {
-    let (mut sources, mut targets) = (BTreeMap::new(), BTreeMap::new());
+    let mut sources = BTreeMap::new();
+    let mut targets = BTreeMap::new();
     for (partition, it) in all.iter().filter(|(_, it)| it.conflict.is_none()) {
         let end = it.map.end();
         sources.insert(partition.clone(), (end.source - OFFSETS).max(it.source.start)..end.source);

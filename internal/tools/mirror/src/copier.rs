@@ -135,7 +135,8 @@ impl Copier<'_> {
             }
             topic.is_some()
         });
-        let (mut starts, has_news) = (Vec::new(), !assignment.found.is_empty());
+        let mut starts = Vec::new();
+        let has_news = !assignment.found.is_empty();
         for (partition, mut progress) in assignment.found {
             let mut progresses = copied.progresses.borrow_mut();
             let was_out_of_range = self.out_of_range.remove(&partition);
@@ -147,7 +148,8 @@ impl Copier<'_> {
                 }
                 // The source may soon have other records at these offsets. Then only the commit tells.
                 if was_out_of_range && known.position() > progress.source.start {
-                    (progress.conflict, progress.has_stranger) = (Some(SOURCE_HAS_LOST.into()), false);
+                    progress.conflict = Some(SOURCE_HAS_LOST.into());
+                    progress.has_stranger = false;
                     self.unsaved.insert(partition.clone());
                 }
             }
@@ -174,7 +176,9 @@ impl Copier<'_> {
     async fn copy(&mut self, first: Result<StoredBatches, Error>) -> Result {
         let mut queues = self.pack(first)?;
         while !queues.is_empty() {
-            let (mut writes, mut bytes, mut batches) = (BTreeMap::new(), 0, 0);
+            let mut writes = BTreeMap::new();
+            let mut bytes = 0;
+            let mut batches = 0;
             for (partition, queue) in &mut queues {
                 let fits = |it: &mut Write| {
                     bytes == 0
@@ -182,7 +186,8 @@ impl Copier<'_> {
                             && batches + it.batches <= BATCHES_MAX)
                 };
                 if let Some(write) = queue.pop_front_if(fits) {
-                    (bytes, batches) = (bytes + write.bytes.len(), batches + write.batches);
+                    bytes += write.bytes.len();
+                    batches += write.batches;
                     writes.insert(partition.clone(), write);
                 }
             }
@@ -201,7 +206,9 @@ impl Copier<'_> {
     }
 
     fn pack(&mut self, first: Result<StoredBatches, Error>) -> Result<BTreeMap<Partition, VecDeque<Write>>> {
-        let (mut fetched, mut bytes, mut next) = (BTreeMap::<_, (Vec<_>, i64)>::new(), 0, Some(first));
+        let mut fetched = BTreeMap::<_, (Vec<_>, i64)>::new();
+        let mut bytes = 0;
+        let mut next = Some(first);
         let request_bytes = self.request_bytes();
         while let Some(result) = next {
             match result {
@@ -223,10 +230,12 @@ impl Copier<'_> {
             }
             next = if bytes < request_bytes / 2 { self.consumer.recv_stored().now_or_never() } else { None };
         }
-        let (mut queues, progresses) = (BTreeMap::new(), self.copied.progresses.borrow());
+        let mut queues = BTreeMap::new();
+        let progresses = self.copied.progresses.borrow();
         for (partition, (mut batches, end)) in fetched {
             let Some(progress) = progresses.get(&partition) else { continue };
-            let (offsets, log_start) = (progress.position()..end, progress.source.start);
+            let offsets = progress.position()..end;
+            let log_start = progress.source.start;
             batches.retain(|it| it.header().next_offset().0 > offsets.start);
             let packed = match self.mirror.keeps_offsets {
                 true => pack::with_offsets(&batches, offsets, log_start, request_bytes),
@@ -271,7 +280,8 @@ impl Copier<'_> {
             let mut progresses = copied.progresses.borrow_mut();
             let Some(progress) = progresses.get_mut(&partition) else { continue };
             self.unsaved.insert(partition.clone());
-            let (copy, end) = (progress.topic.copy_of(partition.1), progress.map.end());
+            let copy = progress.topic.copy_of(partition.1);
+            let end = progress.map.end();
             let known_end = match (mirror.keeps_offsets, mirror.consent.accept_other_producers) {
                 (true, _) => end.target,
                 (false, false) => end.target.max(progress.target.end),

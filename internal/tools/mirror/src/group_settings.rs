@@ -76,7 +76,8 @@ impl CopiedSettings {
         for (resource, current) in
             mirror.target.admin().describe_configs([ConfigResource::group(group)]).await?
         {
-            let (current, mut changes) = (own_settings(current?), Vec::new());
+            let current = own_settings(current?);
+            let mut changes = Vec::new();
             let names = wanted.keys().chain(earlier.keys().filter(|it| !wanted.contains_key(*it)));
             for name in names.filter(|it| current.get(*it) != wanted.get(*it)) {
                 if current.get(name).is_none_or(|value| earlier.get(name) == Some(value)) {

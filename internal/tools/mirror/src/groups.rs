@@ -77,7 +77,8 @@ pub async fn find_in(
     let selected = listed.groups.into_iter().filter(|it| mirror.selection.has_group(&it.id));
     let (shares, selected): (Vec<_>, Vec<_>) =
         selected.partition(|it| it.group_type.as_deref() == Some("share"));
-    let (admin, mut groups) = (mirror.source.admin(), BTreeMap::new());
+    let admin = mirror.source.admin();
+    let mut groups = BTreeMap::new();
     for (group, starts) in
         admin.list_share_group_offsets(shares.iter().map(|it| &it.id)).await.map_err(in_source)?
     {
@@ -173,10 +174,8 @@ pub async fn copy(
     let has_moved = is_new && !current.is_empty() && has_run_in_target(mirror, group).await?;
     let mut changes = Vec::new();
     for (partition, commit) in &commits {
-        let (copy, new) = (
-            progresses[partition].topic.copy_of(partition.1),
-            Commit { offset: offsets[partition], ..commit.clone() },
-        );
+        let copy = progresses[partition].topic.copy_of(partition.1);
+        let new = Commit { offset: offsets[partition], ..commit.clone() };
         let decision = match current.get(&copy) {
             Some(old) if *old == new => Decision::Keep,
             // The target reports no start offset before its first record.
@@ -218,7 +217,8 @@ pub async fn copy(
         (error.kind() == ErrorKind::Fenced || error.code_name() == Some("NON_EMPTY_GROUP"))
             && occasion != Occasion::SwitchOfGroup
     };
-    let (mut refused, mut has_members) = (BTreeMap::new(), false);
+    let mut refused = BTreeMap::new();
+    let mut has_members = false;
     for changes in changes.chunks(OBJECTS_PER_REQUEST) {
         let written = match is_share {
             true => share_groups::write(mirror, group, changes).await,
@@ -289,7 +289,8 @@ async fn translate(
     progresses: &Progresses,
     occasion: Occasion,
 ) -> Result<BTreeMap<Partition, i64>> {
-    let (mut offsets, mut uncounted) = (BTreeMap::new(), BTreeMap::new());
+    let mut offsets = BTreeMap::new();
+    let mut uncounted = BTreeMap::new();
     for (partition, commit) in commits {
         let translation = progresses[partition].map.translate(commit.offset);
         offsets.insert(partition.clone(), translation.target);
@@ -309,7 +310,8 @@ async fn translate(
 async fn latest(mirror: &Mirror, partition: &Partition, offset: i64, progresses: &Progresses) -> Result<i64> {
     let map = &progresses[partition].map;
     let Some(next) = map.end_of_inexact_section(offset) else { return Ok(map.translate(offset).target) };
-    let (rest, mut latest) = ([(partition.clone(), offset..next.source)].into(), next.target);
+    let rest = [(partition.clone(), offset..next.source)].into();
+    let mut latest = next.target;
     count(mirror, rest, &mut |_| latest -= 1).await?;
     Ok(latest)
 }

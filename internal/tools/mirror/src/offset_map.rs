@@ -95,7 +95,8 @@ impl OffsetMap {
     /// The distances between the points: one number for a linear section, `SOURCE+TARGET` for one that ends with
     /// duplicates, and `SOURCE:TARGET` for others.
     pub fn to_text(&self) -> String {
-        let (mut text, mut last) = (String::new(), (0, 0));
+        let mut text = String::new();
+        let mut last = (0, 0);
         for point in &self.0 {
             let _ = write!(text, " {}", point.source - last.0);
             let _ = match point.before {
@@ -110,7 +111,8 @@ impl OffsetMap {
 
     /// Reads the result of [`to_text`](Self::to_text).
     pub fn parse(text: &str) -> Option<Self> {
-        let (mut points, mut last) = (Vec::new(), (0_i64, 0_i64));
+        let mut points = Vec::new();
+        let mut last = (0_i64, 0_i64);
         for word in text.splitn(POINTS_MAX, ' ') {
             let (source, target) = word.split_once([':', '+']).unwrap_or((word, word));
             last = (
@@ -160,9 +162,11 @@ mod tests {
 
     /// Copies batches of `(gap before it, records, duplicates before it)`. Returns the position of each record too.
     fn copy(batches: &[(i64, i64, i64)]) -> (OffsetMap, Vec<(i64, i64)>) {
-        let (mut map, mut positions) = (OffsetMap::starting_at(70, 3), Vec::new());
+        let mut map = OffsetMap::starting_at(70, 3);
+        let mut positions = Vec::new();
         for &(gap, count, duplicates) in batches {
-            let (source, target) = (map.end().source + gap, map.end().target + duplicates);
+            let source = map.end().source + gap;
+            let target = map.end().target + duplicates;
             positions.extend((0..count).map(|index| (source + index, target + index)));
             map.advance(source + count, target, count);
         }

@@ -92,7 +92,8 @@ pub fn renumbered(
 ) -> Result<VecDeque<Write>, PackError> {
     // Compression can enlarge a batch.
     let size = BATCH_BYTES.min(request_bytes).min(batch_bytes_max / 2);
-    let (mut writes, mut repacker) = (VecDeque::new(), Repacker::new(size, REPACK_MEMORY_MAX, false));
+    let mut writes = VecDeque::new();
+    let mut repacker = Repacker::new(size, REPACK_MEMORY_MAX, false);
     let start = Offset(offsets.start.max(log_start));
     for batch in batches.iter().filter(|it| !it.header().is_control()) {
         let header = batch.header();
@@ -175,7 +176,8 @@ impl Contiguous {
     }
 
     fn add(&mut self, parts: &[&[u8]], records: u64, end: i64) {
-        let (size, offsets) = (parts.iter().map(|it| it.len()).sum::<usize>(), end - self.end);
+        let size = parts.iter().map(|it| it.len()).sum::<usize>();
+        let offsets = end - self.end;
         let fits = |it: &mut Write| {
             it.bytes.len() + size <= self.request_bytes
                 && it.batches < BATCHES_MAX

@@ -62,7 +62,8 @@ impl Progress {
 
     /// Stops at a record that the mirror has not written, in a target that assigns its own offsets.
     pub fn meet_stranger(&mut self, conflict: String) {
-        (self.conflict, self.has_stranger) = (Some(conflict), true);
+        self.conflict = Some(conflict);
+        self.has_stranger = true;
     }
 
     /// The conflict as a message.
@@ -136,8 +137,10 @@ impl Progress {
             Some(Some((id, _))) if is_other(id) => return Err("the target has the copy of another topic"),
             Some(Some((_, Some(Outcome::Conflict(conflict))))) => return Err(conflict),
             Some(Some((_, Some(Outcome::Copied { missed, map })))) => {
-                (self.missed, self.map) = (missed, map);
-                (self.is_resumed, self.saved_end) = (true, self.map.end().target);
+                self.missed = missed;
+                self.map = map;
+                self.is_resumed = true;
+                self.saved_end = self.map.end().target;
             }
             Some(_) => return Err("this version cannot read the mirror's commit in the target"),
         }

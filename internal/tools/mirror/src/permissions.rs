@@ -296,7 +296,8 @@ fn narrow(names: &BTreeMap<Arc<str>, Arc<str>>, acls: Vec<Acl>) -> BTreeSet<Acl>
         // `*` sorts before every name of a topic.
         for (_, target) in names.range(acl.name.clone()..).take_while(|(name, _)| covers(acl, name)) {
             let mut acl = acl.clone();
-            (acl.name, acl.pattern) = (target.clone(), AclPattern::Literal);
+            acl.name = target.clone();
+            acl.pattern = AclPattern::Literal;
             selected.insert(acl);
         }
     }

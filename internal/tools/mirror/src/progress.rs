@@ -96,7 +96,8 @@ async fn unfit_targets<'a>(
     ];
     // Only Ottla has such topics.
     let names = BTreeSet::from_iter(partitions.iter().filter(|_| mirror.keeps_offsets).map(|it| &it.0));
-    let (admin, mut found) = (mirror.target.admin(), BTreeMap::new());
+    let admin = mirror.target.admin();
+    let mut found = BTreeMap::new();
     for topics in Vec::from_iter(names.into_iter().map(|name| &topics[name])).chunks(OBJECTS_PER_REQUEST) {
         let copies = Vec::from_iter(topics.iter().map(|it| ConfigResource::topic(&*it.target.name)));
         let described = admin.describe_named_configs(copies, &CONFLICTS.map(|it| it.0)).await;

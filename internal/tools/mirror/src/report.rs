@@ -65,8 +65,9 @@ impl Reporter {
     pub fn report(&mut self, summary: &Summary, copied: &Copied) -> Result {
         let &Summary { topics, partitions, groups, lag, stopped, problems, missed, .. } = summary;
         let lag = lag.filter(|_| summary.unknown_topics == 0);
-        let (records, bytes, seconds) =
-            (copied.records.get(), copied.bytes.get(), self.last.0.elapsed().as_secs_f64());
+        let records = copied.records.get();
+        let bytes = copied.bytes.get();
+        let seconds = self.last.0.elapsed().as_secs_f64();
         let [record_rate, byte_rate] =
             [records - self.last.1, bytes - self.last.2].map(|it| (it as f64 / seconds).ceil() as u64);
         self.last = (Instant::now(), records, bytes);

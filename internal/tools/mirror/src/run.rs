@@ -71,7 +71,8 @@ pub async fn run(mirror: &Mirror, flags: &Flags, format: Format) -> Result {
     }
     left_behind::warn_of_registry(mirror);
     transactions::warn_in_advance(mirror).await;
-    let (copied, (assignments, receiver)) = (Copied::default(), mpsc::channel(1));
+    let copied = Copied::default();
+    let (assignments, receiver) = mpsc::channel(1);
     let rounds = Rounds {
         mirror,
         flags,
@@ -109,7 +110,8 @@ struct Rounds<'a> {
 
 impl Rounds<'_> {
     async fn repeat(mut self, mut reporter: Reporter) -> Result {
-        let (notes, mut last_length) = (&self.mirror.notes, Duration::ZERO);
+        let notes = &self.mirror.notes;
+        let mut last_length = Duration::ZERO;
         let mut last_reason = String::new();
         while !self.assignments.is_closed() {
             let start = Instant::now();
@@ -210,7 +212,8 @@ impl Rounds<'_> {
     async fn start_partitions(&self) -> Result {
         let mut stopped = Vec::new();
         for topic in self.ready.values() {
-            let (progresses, running) = (self.copied.progresses.borrow(), self.copied.running.borrow());
+            let progresses = self.copied.progresses.borrow();
+            let running = self.copied.running.borrow();
 
             stopped.extend(topic.partitions().filter(|partition| {
                 let known = progresses.get(partition).filter(|it| topic.is_same(&it.topic));
@@ -232,7 +235,8 @@ impl Rounds<'_> {
         let stables =
             read::offsets(&self.mirror.source, &partitions, Edge::Stable).await.map_err(in_source)?;
         self.follow_gaps(progresses, &partitions, &ends).await?;
-        let (mut lag, mut held_back) = (Some(0_i64), None);
+        let mut lag = Some(0_i64);
+        let mut held_back = None;
         for ((partition, progress), (end, stable)) in progresses.iter().zip(ends.into_iter().zip(stables)) {
             if let Some((end, stable)) =
                 self.mirror.notes.check(end.and_then(|end| Ok((end, stable?))).map_err(in_source))

@@ -78,9 +78,11 @@ pub async fn find(mirror: &Mirror, all: &mut Progresses) -> Result {
 async fn unsaved_records(mirror: &Mirror, all: &mut Progresses) -> Result<BTreeMap<Partition, Search>> {
     let unsure = Vec::from_iter(all.iter().filter(|(_, it)| it.conflict.is_none() && unsaved(it) > 0));
     let share = (RECORDS_MAX / unsure.len().max(1) as i64).max(1);
-    let (mut ranges, mut searches) = (BTreeMap::new(), BTreeMap::new());
+    let mut ranges = BTreeMap::new();
+    let mut searches = BTreeMap::new();
     for (partition, progress) in unsure {
-        let (copy, end) = (progress.topic.copy_of(partition.1), progress.map.end());
+        let copy = progress.topic.copy_of(partition.1);
+        let end = progress.map.end();
         let start = end.target.max(progress.target.start);
         ranges.insert(copy.clone(), start..progress.target.end.min(start.saturating_add(share)));
         let read = end.source..end.source;

@@ -47,7 +47,8 @@ pub struct Limit {
 pub async fn status(mirror: &Mirror, context: &Context) -> Result {
     let topics = selected(mirror).await?;
     let progresses = progress_of(mirror, &topics).await?;
-    let (mut table, mut is_equal) = (Table::new(&["topic", "target", "partitions", "lag", "state"]), true);
+    let mut table = Table::new(&["topic", "target", "partitions", "lag", "state"]);
+    let mut is_equal = true;
     for topic in topics.values() {
         let found = Vec::from_iter(topic.partitions().filter_map(|it| progresses.get_key_value(&it)));
         let conflict = found.iter().find_map(|(partition, it)| it.explain_conflict(partition));
@@ -88,7 +89,8 @@ pub async fn switch_group(mirror: &Mirror, group: &str, limit: Limit) -> Result 
 /// Moves everything.
 pub async fn switch(mirror: &Mirror, quiet_for: Duration, limit: Limit) -> Result {
     transactions::warn_in_advance(mirror).await;
-    let (mut waiting, mut last_change) = (Waiting::new(limit), None);
+    let mut waiting = Waiting::new(limit);
+    let mut last_change = None;
     while waiting.goes_on(mirror, try_all(mirror, quiet_for, &mut last_change).await).await? {}
     permissions::name_missing_users(mirror).await;
     if mirror.source.admin().list_topics().await.is_ok_and(|all| all.iter().any(|it| &*it.name == "_schemas"))
@@ -232,7 +234,8 @@ async fn complete_progress_of(mirror: &Mirror, topics: &Topics) -> Result<Progre
 
 /// Fails unless a partition is copied up to this offset, or to its end.
 async fn has_reached(mirror: &Mirror, progresses: &Progresses, partition: &Partition, offset: i64) -> Result {
-    let (progress, name) = (&progresses[partition], read::name(partition));
+    let progress = &progresses[partition];
+    let name = read::name(partition);
     let lag = progress.lag(offset.min(progress.source.end));
     if lag == 0 {
         return Ok(());
@@ -247,7 +250,8 @@ async fn has_reached(mirror: &Mirror, progresses: &Progresses, partition: &Parti
 }
 
 async fn have_no_members(mirror: &Mirror, groups: Vec<&str>) -> Result {
-    let (admin, mut queues) = (mirror.source.admin(), Vec::new());
+    let admin = mirror.source.admin();
+    let mut queues = Vec::new();
     for (group, described) in admin.describe_groups(groups).await.map_err(in_source)? {
         queues.extend(described.as_ref().is_ok_and(|it| it.is_share_group()).then(|| group.clone()));
         let has_members = match described {

@@ -22,8 +22,10 @@ pub async fn find(mirror: &Mirror) -> Result<Topics> {
 
 /// Like [`find`], but it also returns the number of topics that have failed.
 pub async fn find_and_count_failures(mirror: &Mirror) -> Result<(Topics, usize)> {
-    let (names, mut failures) = (Vec::from_iter(select(mirror).await?), 0);
-    let (mut topics, mut reader) = (Topics::new(), settings::Reader::default());
+    let names = Vec::from_iter(select(mirror).await?);
+    let mut failures = 0;
+    let mut topics = Topics::new();
+    let mut reader = settings::Reader::default();
     for names in names.chunks(OBJECTS_PER_REQUEST) {
         let (targets, sources): (Vec<&str>, Vec<&str>) =
             names.iter().map(|(to, from)| (&**to, &**from)).unzip();
@@ -50,7 +52,8 @@ pub async fn find_and_count_failures(mirror: &Mirror) -> Result<(Topics, usize)>
 
 /// Creates missing topics and partitions. Returns whether it has created any.
 pub async fn create(mirror: &Mirror, topics: &Topics, replicas: Option<i16>) -> Result<bool> {
-    let (mut missing, mut short) = (Vec::new(), Vec::new());
+    let mut missing = Vec::new();
+    let mut short = Vec::new();
     for Topic { source, target, settings } in topics.values().map(Rc::as_ref) {
         if target.partitions == 0 {
             // Some services allow no later change of the policy.
@@ -62,7 +65,8 @@ pub async fn create(mirror: &Mirror, topics: &Topics, replicas: Option<i16>) -> 
             short.push(NewPartitions::increase_to(&*target.name, source.partitions));
         }
     }
-    let (admin, mut results) = (mirror.target.admin(), Vec::new());
+    let admin = mirror.target.admin();
+    let mut results = Vec::new();
     for missing in missing.chunks(OBJECTS_PER_REQUEST) {
         results.extend(admin.create_topics(missing.to_vec()).await.map_err(in_target)?);
     }

@@ -97,7 +97,9 @@ async fn find(mirror: &Mirror, target_takes_ids: bool) -> Result<Vec<String>> {
 
 /// Returns the first refusal. It does not affect the other ids.
 async fn copy_ids(mirror: &Mirror, ids: &[String]) -> Result<Option<Failure>> {
-    let (mut copied, mut in_use, mut refusal) = (0_usize, Vec::new(), None);
+    let mut copied = 0_usize;
+    let mut in_use = Vec::new();
+    let mut refusal = None;
     let mut note = |failure: Failure| -> Result {
         if failure.exit == Exit::Unreachable {
             return Err(failure);

@@ -93,7 +93,8 @@ pub fn grants_to_removed(
 
 /// Those of the `new` ACLs that could grant more in the target, each with the reason. `copies` are the copied topics there.
 pub async fn grants(mirror: &Mirror, new: &[Acl], copies: &BTreeSet<&str>) -> Result<Vec<(Acl, String)>> {
-    let (mut found, mut own) = (Vec::new(), BTreeMap::new());
+    let mut found = Vec::new();
+    let mut own = BTreeMap::new();
     for acl in new.iter().filter(|it| it.permission == AclPermission::Allow) {
         if is_for_network(acl) {
             found.push((acl.clone(), format!("the source may ignore it: {OLD_BROKERS}")));

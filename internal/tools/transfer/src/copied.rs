@@ -36,7 +36,8 @@ impl Copied {
     pub(crate) fn fit_offsets(&mut self, job: &Job<'_>, offsets: &mut GroupOffsets) {
         offsets.retain(|group, rows| {
             rows.retain_mut(|row| {
-                let (logs, index) = (self.topics.get(&row.key.topic), row.key.partition.0);
+                let logs = self.topics.get(&row.key.topic);
+                let index = row.key.partition.0;
                 let Some(log) = logs.and_then(|logs| logs.get(usize::try_from(index).ok()?)) else {
                     return false;
                 };

@@ -116,7 +116,9 @@ impl Export<'_> {
 
     /// Returns the topic's settings in Kafka.
     fn write_topic(&mut self, topic: &TopicRow) -> Result<StoredSettings> {
-        let (job, source, name) = (self.job, self.source, &topic.name);
+        let job = self.job;
+        let source = self.source;
+        let name = &topic.name;
         validate(name)
             .map_err(|error| Refused(format!("the state database has the topic {name:?}, but {error}")))?;
         let changed = |whose| source.settings.get(&whose);
@@ -141,7 +143,8 @@ impl Export<'_> {
     }
 
     fn write_registry(&mut self, registry: &StoredRegistry) -> Result<()> {
-        let (job, name) = (self.job, &registry.topic);
+        let job = self.job;
+        let name = &registry.topic;
         if !job.wants(name) {
             job.note(&format!("the schema registry stays behind, unless you add --topic {name}"));
             return Ok(());
@@ -165,7 +168,8 @@ impl Export<'_> {
         if groups.is_empty() {
             return Ok(());
         }
-        let (id, mut settings) = (TopicId(self.job.random.next_16()), StoredSettings::new());
+        let id = TopicId(self.job.random.next_16());
+        let mut settings = StoredSettings::new();
         // Kafka creates the topic with these.
         for (name, value) in
             [("cleanup.policy", "compact"), ("compression.type", "producer"), ("segment.bytes", "104857600")]

@@ -104,7 +104,8 @@ fn check_outside(target: &Path, source: &Path) -> Result<()> {
     }
     let existing = Path::new(".").join(target).ancestors().find_map(|it| it.canonicalize().ok());
     if existing.zip(source.canonicalize().ok()).is_some_and(|(target, source)| target.starts_with(source)) {
-        let (target, source) = (target.display(), source.display());
+        let target = target.display();
+        let source = source.display();
         return Err(TransferError::Refused(format!(
             "{target} lies in the source {source}: use another directory"
         )));

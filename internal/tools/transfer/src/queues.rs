@@ -13,7 +13,8 @@ const ADDRESS: &str = "--bootstrap-server 127.0.0.1:9092";
 
 /// Writes the start offsets of each share group into `dir`, and prints the commands that set them.
 pub(crate) fn write_starts(job: &Job<'_>, source: &StoredData, copied: &Copied, dir: &Path) -> Result<()> {
-    let (mut files, mut count) = (Vec::new(), 0);
+    let mut files = Vec::new();
+    let mut count = 0;
     source.shares::<OfflineError>(|group, rows| {
         // The empty group has the positions of schedules.
         files.extend((!group.is_empty()).then(|| (group.to_owned(), starts(source, copied, &rows))));
@@ -29,7 +30,8 @@ pub(crate) fn write_starts(job: &Job<'_>, source: &StoredData, copied: &Copied, 
         count += 1;
         let path = dir.join(format!("share-group-{count}.csv"));
         write_file(&path, lines)?;
-        let (group, path) = (quoted(group), quoted(&path.to_string_lossy()));
+        let group = quoted(group);
+        let path = quoted(&path.to_string_lossy());
         let again = match finished {
             0 => String::new(),
             _ => format!(" # delivers {} again", counted(*finished, "finished record")),
@@ -66,7 +68,8 @@ pub(crate) fn note_waiting(job: &Job<'_>, source: &StoredData) -> Result<bool> {
 /// Warns about the records that a schedule has not read yet, as behind an open transaction. They are not pending yet.
 /// Returns whether there are any.
 pub(crate) fn note_unread(job: &Job<'_>, source: &StoredData, copied: &Copied) -> Result<bool> {
-    let (mut positions, mut has_any) = (BTreeMap::new(), false);
+    let mut positions = BTreeMap::new();
+    let mut has_any = false;
     source.shares::<OfflineError>(|group, rows| {
         let rows = rows.iter().filter(|_| group.is_empty());
         positions.extend(rows.map(|it| ((it.key.partition.topic, it.key.partition.partition.0), it.start)));
@@ -92,7 +95,8 @@ pub(crate) fn note_unread(job: &Job<'_>, source: &StoredData, copied: &Copied) -
 
 /// A line for each partition of the exported topics that a group reads, and the number of finished records after those offsets.
 fn starts(source: &StoredData, copied: &Copied, rows: &[ShareRow]) -> (String, u64) {
-    let (mut lines, mut finished) = (String::new(), 0);
+    let mut lines = String::new();
+    let mut finished = 0;
     for rows in rows.chunk_by(|one, other| one.key.partition.topic == other.key.partition.topic) {
         let Some(topic) = source.topics.iter().find(|it| it.id == rows[0].key.partition.topic) else {
             continue;

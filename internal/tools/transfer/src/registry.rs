@@ -33,7 +33,8 @@ pub(crate) struct StoredRegistry {
 impl StoredRegistry {
     /// `None` if it has neither versions nor settings.
     pub(crate) fn read(source: &StoredData) -> Result<Option<Self>> {
-        let (mut registry, mut heads) = (Self { topic: TOPIC.into(), ..Self::default() }, Vec::new());
+        let mut registry = Self { topic: TOPIC.into(), ..Self::default() };
+        let mut heads = Vec::new();
         source.schema_rows::<OfflineError>(|row| {
             if let SchemaKey::Schema(id) = row.key {
                 registry.highest_id = registry.highest_id.max(id);
@@ -74,7 +75,8 @@ impl StoredRegistry {
         let first = self.in_order().into_iter().map(|it| (it, is_deleted(it) && !referenced.contains(it)));
         let last = referenced.iter().filter(|it| is_deleted(it)).map(|it| (*it, true));
         for (version @ (subject, number), deleted) in first.chain(last) {
-            let (id, subject) = (self.versions[version].id, json!(subject));
+            let id = self.versions[version].id;
+            let subject = json!(subject);
             let body = source.schema_body(&SchemaKey::Schema(id))?;
             let body = body.ok_or_else(|| damaged(&format!("schema {id} is missing")))?;
             let key = format!(r#"{{"keytype":"SCHEMA","subject":{subject},"version":{number},"magic":1}}"#);
@@ -99,7 +101,8 @@ impl StoredRegistry {
     }
 
     pub(crate) fn note_exported(&self, job: &Job<'_>) {
-        let (topic, versions) = (&self.topic, counted(self.versions.len() as u64, "version"));
+        let topic = &self.topic;
+        let versions = counted(self.versions.len() as u64, "version");
         job.note(&format!("{topic} has the schema registry, with {versions}. Start Confluent's registry or Karapace to serve it"));
         let exported = self.versions.values().map(|it| it.id).max().unwrap_or(0);
         if exported < self.highest_id {
@@ -116,7 +119,8 @@ impl StoredRegistry {
 
     /// All versions, each after its references and after the earlier versions of its subject.
     fn in_order(&self) -> Vec<&Version> {
-        let (mut order, mut visited) = (Vec::new(), BTreeSet::new());
+        let mut order = Vec::new();
+        let mut visited = BTreeSet::new();
         let mut stack = Vec::from_iter(self.versions.keys().rev().map(|version| (version, false)));
         while let Some((version, is_ready)) = stack.pop() {
             if is_ready {

@@ -299,7 +299,8 @@ impl Client {
                 properties: self.read_list(rest),
             },
             0x30..0x40 => {
-                let (qos, topic_len) = (first >> 1 & 3, number(rest));
+                let qos = first >> 1 & 3;
+                let topic_len = number(rest);
                 Got::Publish(Message {
                     topic: String::from_utf8(take(rest, topic_len.into())).unwrap(),
                     id: if qos == 0 { 0 } else { number(rest) },

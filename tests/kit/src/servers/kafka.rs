@@ -41,8 +41,8 @@ impl KafkaCluster {
 
     /// Starts a broker with the data that it has left.
     pub fn start_again(&mut self, id: i32) {
-        let (controller, cluster_id) =
-            (self.controller, format!("ottlaTestCluster{:05}A", self.replacements));
+        let controller = self.controller;
+        let cluster_id = format!("ottlaTestCluster{:05}A", self.replacements);
         let broker = self.broker(id);
         let address = broker.address;
         let mut command = Command::new(START);

@@ -162,7 +162,8 @@ impl PostgresServer {
 
     /// The same from any server, with these options of `pg_dump`.
     pub fn restore_dump_of(&self, source: &Self, database: &str, options: &[&str]) -> String {
-        let (copy, mut dump) = (self.create_database(), source.client("pg_dump"));
+        let copy = self.create_database();
+        let mut dump = source.client("pg_dump");
         dump.args(["--schema=ottla", "--format=directory", "--compress=0", "--no-sync", "--file", &copy]);
         run(dump.current_dir(self.process.path()).args(options).arg(database));
         run(self.client("pg_restore").args(["--exit-on-error", "-d", &copy, &copy]));
@@ -173,7 +174,8 @@ impl PostgresServer {
     pub fn start_pooler(&self, settings: &str) -> Pooler {
         // A background job of a shell ignores SIGQUIT, and PgBouncer keeps that.
         let mut pooler = Self::without_data(Signal::KILL);
-        let (own, server) = (pooler.address().port(), self.address().port());
+        let own = pooler.address().port();
+        let server = self.address().port();
         pooler.write("users", &format!("\"ottla\" \"{}\"\n", Self::PASSWORD));
         let head = format!(
             "[databases]\n* = host=127.0.0.1 port={server}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {own}"
@@ -183,8 +185,8 @@ impl PostgresServer {
             &format!("{head}\nunix_socket_dir =\nauth_type = trust\nauth_file = users\n{settings}\n"),
         );
         let program = on_path("pgbouncer").unwrap_or("/usr/sbin/pgbouncer".into());
-        let (mut command, address) =
-            (pooler.command(program.to_str().expect("a path in UTF-8")), pooler.address());
+        let mut command = pooler.command(program.to_str().expect("a path in UTF-8"));
+        let address = pooler.address();
         pooler.process.start(command.arg("pgbouncer.ini"), |_| TcpStream::connect(address).is_ok());
         Pooler(pooler)
     }

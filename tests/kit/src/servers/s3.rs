@@ -94,7 +94,8 @@ impl S3Server {
     }
 
     fn start_seaweedfs(&mut self, program: &Path) {
-        let (address, directory) = (self.address(), self.process.path().to_owned());
+        let address = self.address();
+        let directory = self.process.path().to_owned();
         let mut server = Command::new(program);
         server.env_clear().env("HOME", &directory).current_dir(&directory).arg("server");
         server.envs([("AWS_ACCESS_KEY_ID", Self::KEY_ID), ("AWS_SECRET_ACCESS_KEY", Self::SECRET)]);

@@ -306,7 +306,8 @@ impl Request {
     fn read(stream: &mut BufReader<&TcpStream>) -> Option<Self> {
         let head = Vec::from_iter(stream.lines().map_while(Result::ok).take_while(|line| !line.is_empty()));
         let mut words = head.first()?.split(' ');
-        let (method, target) = (words.next()?, words.next()?);
+        let method = words.next()?;
+        let target = words.next()?;
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
         // Our keys have no other character that needs an escape.
         let parameters = query.split('&').filter_map(|it| it.split_once('='));

@@ -41,7 +41,8 @@ impl UserChange {
         getrandom::fill(&mut salt).map_err(|error| {
             Error::new(ErrorKind::Retriable, format!("the system has no random numbers: {error}"))
         })?;
-        let (password, rounds) = (password.as_bytes(), iterations.unsigned_abs());
+        let password = password.as_bytes();
+        let rounds = iterations.unsigned_abs();
         let salted = match mechanism {
             ScramMechanism::Sha256 => pbkdf2_hmac_array::<Sha256, 32>(password, &salt, rounds).to_vec(),
             ScramMechanism::Sha512 => pbkdf2_hmac_array::<Sha512, 64>(password, &salt, rounds).to_vec(),

@@ -26,7 +26,8 @@ pub fn parse(text: &str) -> Result<Option<(String, String)>, &'static str> {
         }
         _ => return Err("must name PlainLoginModule, ScramLoginModule or OAuthBearerLoginModule"),
     }
-    let (mut user, mut password) = (None, None);
+    let mut user = None;
+    let mut password = None;
     for option in options.chunks(3) {
         let [Symbol::Text(name), Symbol::Equals, Symbol::Text(value)] = option else { return Err(SYNTAX) };
         match name.as_str() {
@@ -44,7 +45,8 @@ pub fn parse(text: &str) -> Result<Option<(String, String)>, &'static str> {
 
 /// `None` if a quotation has no end.
 fn symbols(text: &str) -> Option<Vec<Symbol>> {
-    let (mut chars, mut symbols) = (text.chars().peekable(), Vec::new());
+    let mut chars = text.chars().peekable();
+    let mut symbols = Vec::new();
     while let Some(first) = chars.next() {
         symbols.push(match first {
             '=' => Symbol::Equals,

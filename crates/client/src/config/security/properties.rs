@@ -132,7 +132,8 @@ impl SecurityProperties {
 
     fn tls(&self) -> Tls {
         let either = |key| self.source(key).or_else(|| self.source(Key::Keystore));
-        let (chain, key) = (either(Key::Chain), either(Key::Private));
+        let chain = either(Key::Chain);
+        let key = either(Key::Private);
         Tls {
             authorities: self.source(Key::Authorities).filter(|it| *it != Source::file("probe")),
             // If only one of the two is given, it must contain both.

@@ -255,7 +255,8 @@ mod tests {
 
     #[test]
     fn a_new_member_takes_over_the_partitions_of_its_rack() {
-        let (mut members, sizes) = (vec![in_rack("ab", 1)], sizes(&[4, 2]));
+        let mut members = vec![in_rack("ab", 1)];
+        let sizes = sizes(&[4, 2]);
         round(&mut members, &sizes);
         members.push(in_rack("ab", 0));
         assert_eq!([round(&mut members, &sizes), round(&mut members, &sizes)], [3, 0]);
@@ -272,7 +273,8 @@ mod tests {
 
     #[test]
     fn a_new_member_of_a_large_group_moves_only_its_share() {
-        let (mut members, sizes) = (vec![subscriber("abc"); 999], sizes(&[10_000; 3]));
+        let mut members = vec![subscriber("abc"); 999];
+        let sizes = sizes(&[10_000; 3]);
         round(&mut members, &sizes);
         members.push(subscriber("abc"));
         assert_eq!([round(&mut members, &sizes), round(&mut members, &sizes)], [30, 0]);
@@ -286,7 +288,8 @@ mod tests {
             counts in vec(0..12, 3),
             changes in vec((0..6_usize, "[abc]{0,4}"), 1..12),
         ) {
-            let (mut members, sizes) = (vec![subscriber(""); 6], sizes(&counts));
+            let mut members = vec![subscriber(""); 6];
+            let sizes = sizes(&counts);
             for (index, topics) in changes {
                 members[index].topics = subscriber(&topics).topics;
                 members[index].rack = in_rack("", index % 3).rack.filter(|_| has_racks);

@@ -73,7 +73,8 @@ impl Control {
     /// Commits for a consumer that is no member.
     pub(super) async fn commit(&self, offsets: ByPartition<i64>) -> Result<(), Error> {
         let coordinator = self.coordinator()?;
-        let (mut topics, mut epochs) = (Vec::new(), ByPartition::new());
+        let mut topics = Vec::new();
+        let mut epochs = ByPartition::new();
         for (key @ (topic, number), &offset) in &offsets {
             let look =
                 |it: &Partition| check_log(it, key, offset).map(|()| (it.topic_id, it.epoch_at(offset)));

@@ -95,7 +95,8 @@ pub(super) async fn leave(member: &Member, identity: &Identity) -> Result<(), Er
         return Ok(());
     }
     let request = |version| {
-        let (group_id, member_id) = (member.coordinator.group(), identity.member_id.clone());
+        let group_id = member.coordinator.group();
+        let member_id = identity.member_id.clone();
         match version {
             0..=2 => LeaveGroupRequest { group_id, member_id, ..Default::default() },
             _ => LeaveGroupRequest {
@@ -212,7 +213,8 @@ async fn join(member: &Member, retries: &mut Retries<'_>) -> Result<Generation, 
 async fn probe(member: &Member, is_traceable: &AtomicBool) -> Result<Infallible, Error> {
     loop {
         sleep(member.config.session_timeout / 3).await;
-        let (identity, sent_at) = (member.identity(), Instant::now());
+        let identity = member.identity();
+        let sent_at = Instant::now();
         let must_be_known = !identity.member_id.is_empty() || is_traceable.load(Ordering::Relaxed);
         // A static member that waits for its first id gets FENCED_INSTANCE_ID here.
         match heartbeat(member, Identity { generation: -1, ..identity.clone() }).await? {
@@ -227,9 +229,11 @@ async fn probe(member: &Member, is_traceable: &AtomicBool) -> Result<Infallible,
 
 /// One round of JoinGroup and SyncGroup. `None` if the coordinator asks for another.
 async fn join_once(member: &Member, is_traceable: &AtomicBool) -> Result<Option<Generation>, Error> {
-    let (coordinator, connection) = (&member.coordinator, member.rebalance_connection());
+    let coordinator = &member.coordinator;
+    let connection = member.rebalance_connection();
     let topics = member.topics(None).await;
-    let (request, claimed) = (join_request(member, &topics)?, member.owned());
+    let request = join_request(member, &topics)?;
+    let claimed = member.owned();
     let least = if request.group_instance_id.is_some() { STATIC_FROM } else { 1 };
     let send = |version| {
         is_traceable.store(version >= EARLY_ID_FROM, Ordering::Relaxed);

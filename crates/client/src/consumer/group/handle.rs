@@ -63,7 +63,8 @@ impl ConsumerHandle {
         &self,
         offsets: impl IntoIterator<Item = (N, i32, i64)>,
     ) -> Result<(), Error> {
-        let (control, offsets) = (self.control()?, by_partition(offsets));
+        let control = self.control()?;
+        let offsets = by_partition(offsets);
         match &self.commits {
             Some(commits) => commits.chosen(&control, offsets).await,
             None => control.commit(offsets).await,

@@ -82,10 +82,12 @@ async fn send_heartbeats(
     mut held: watch::Receiver<Assignment>,
     retries: &mut Retries<'_>,
 ) -> Result<(), Error> {
-    let (mut pause, mut taken_since) = (FIRST_PAUSE, None);
+    let mut pause = FIRST_PAUSE;
+    let mut taken_since = None;
     loop {
         let topics = member.topics(None).await;
-        let (request, sent_at) = (full_request(member, &topics, &held.borrow_and_update()), Instant::now());
+        let request = full_request(member, &topics, &held.borrow_and_update());
+        let sent_at = Instant::now();
         let answer = match member.coordinator.ask(0, |_| request.clone(), |it| it.error_code).await {
             Ok(answer) if answer.error_code.is_none() => answer,
             Ok(answer) if is_expelled(answer.error_code, request.member_epoch) => {

@@ -100,8 +100,9 @@ pub(super) struct Retries<'a> {
 impl Member {
     /// Starts the background work for a consumer.
     pub(super) fn start(consumer: &Consumer, subscription: Subscription) -> Result<Handle, Error> {
-        let (kafka, config, number) =
-            (consumer.kafka.clone(), consumer.config.group.clone(), consumer.number);
+        let kafka = consumer.kafka.clone();
+        let config = consumer.config.group.clone();
+        let number = consumer.number;
         // A session has time for several attempts, so the member survives a coordinator that freezes.
         let attempt_timeout = kafka.config().request_timeout.min(config.session_timeout / 3);
         let mailbox = Arc::new(Mailbox::default());
@@ -125,7 +126,8 @@ impl Member {
             number,
         };
         let (subscription, subscriptions) = watch::channel(subscription);
-        let ((commits, commit_calls), (close, closed)) = (mpsc::channel(1), oneshot::channel());
+        let (commits, commit_calls) = mpsc::channel(1);
+        let (close, closed) = oneshot::channel();
         consumer.kafka.running()?.drivers.add(member.run(subscriptions, commit_calls, closed))?;
         Ok(Handle { mailbox, identity, subscription, commits: Commits(commits), close })
     }
@@ -296,7 +298,8 @@ impl Member {
 
     pub(super) fn set_identity(&self, member_id: Str, generation: i32) {
         let mut identity = self.identity.lock();
-        (identity.member_id, identity.generation) = (member_id.detached(), generation);
+        identity.member_id = member_id.detached();
+        identity.generation = generation;
     }
 
     pub(super) fn owned(&self) -> BTreeSet<Key> {
@@ -607,7 +610,8 @@ impl Retries<'_> {
     }
 
     pub(super) fn succeeded(&mut self) {
-        (self.failures, self.reported) = (0, None);
+        self.failures = 0;
+        self.reported = None;
         self.log.is_over(
             || tracing::info!(group = %self.member.coordinator.group(), "{} works again", self.doing),
         );

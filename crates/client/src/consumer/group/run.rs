@@ -72,7 +72,8 @@ impl GroupConsumer {
         H: FnMut(Record) -> F,
         F: Future<Output = Result<(), E>>,
     {
-        let (on_error, stop) = (Box::new(|_: &Record, _: &E, _| OnError::Stop), pending().boxed());
+        let on_error = Box::new(|_: &Record, _: &E, _| OnError::Stop);
+        let stop = pending().boxed();
         Run {
             member: self,
             handler,
@@ -279,7 +280,8 @@ where
 
     /// Keeps the member in its group, unless a handler hangs. Then the member leaves, and others get its partitions.
     fn show_life(&self) {
-        let (member, now) = (&self.run.member, Instant::now());
+        let member = &self.run.member;
+        let now = Instant::now();
         let limit = member.consumer.config.group.max_poll_interval;
         let hangs = |partition_work: &PartitionWork| {
             partition_work.running > 0 && partition_work.last_start.is_some_and(|start| now - start > limit)

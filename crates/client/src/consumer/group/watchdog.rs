@@ -39,7 +39,8 @@ impl Watchdog {
         let (sum, any_waits) = partitions
             .fold((0_i64, false), |(sum, any), (acked, waits)| (sum.wrapping_add(acked), any || waits));
         if sum != self.acked_sum || !any_waits {
-            (self.acked_sum, self.waiting_since) = (sum, Some(now));
+            self.acked_sum = sum;
+            self.waiting_since = Some(now);
         }
         self.waiting_since.take_if(|since| now - *since >= UNACKED_MAX).is_some()
     }

@@ -82,8 +82,11 @@ impl Acquired {
             } else {
                 range.first_offset += 1;
             }
-            let (origin, shared, expires_at) = (self.origin.clone(), shared.clone(), self.expires_at);
-            let (outcome, _slot) = (Outcome::Release, self.slots.as_ref().and_then(FetchSlots::take));
+            let origin = self.origin.clone();
+            let shared = shared.clone();
+            let expires_at = self.expires_at;
+            let outcome = Outcome::Release;
+            let _slot = self.slots.as_ref().and_then(FetchSlots::take);
             return Ok(Some(ShareRecord {
                 record,
                 delivery_count,

@@ -152,7 +152,8 @@ impl SharedLedger {
             rejected: 0,
             log: OncePerMinute::default(),
         };
-        let (to_driver, to_reader) = (watch::Sender::new(()), watch::Sender::new(()));
+        let to_driver = watch::Sender::new(());
+        let to_reader = watch::Sender::new(());
         Arc::new(Self { ledger: Mutex::new(ledger), to_driver, to_reader })
     }
 
@@ -174,7 +175,8 @@ impl SharedLedger {
 
     /// The tagged fields that go with the outcomes of a partition, while those are being sent.
     pub(super) fn tagged_fields(&self, broker: i32, id: &PartitionId) -> TaggedFields {
-        let (ledger, mut fields) = (self.ledger.lock(), TaggedFields::default());
+        let ledger = self.ledger.lock();
+        let mut fields = TaggedFields::default();
         let sent = ledger.leaders.get(&broker).and_then(|it| it.sent.partitions.get(id));
         if let Some(partition) = sent.filter(|it| !it.notes.is_empty()) {
             fields.insert(FAILURE_NOTES, partition.notes.clone().into());
@@ -185,7 +187,8 @@ impl SharedLedger {
     /// Queues an acknowledgement. If its lock has expired, only an accept can still count. That fails here too if the member may
     /// have got the record again: the broker would refuse the second outcome, and the others of its partition with it.
     pub(super) fn acknowledge(&self, origin: &Origin, span: Span, expires_at: Instant, note: &[u8]) {
-        let (now, mut guard) = (Instant::now(), self.ledger.lock());
+        let now = Instant::now();
+        let mut guard = self.ledger.lock();
         let ledger = &mut *guard;
         if ledger.is_closing {
             return;
@@ -253,7 +256,8 @@ impl Ledger {
     pub(super) fn end_session(&mut self, broker: i32, cause: &Error) {
         self.arrived.retain(|it| it.origin.broker != broker);
         let Some(leader) = self.leaders.get_mut(&broker) else { return };
-        (leader.session, leader.is_fetching) = (Arc::default(), false);
+        leader.session = Arc::default();
+        leader.is_fetching = false;
         let all = [mem::take(&mut leader.sent), mem::take(&mut leader.waiting)];
         for PartitionAcks { key, .. } in all.into_iter().flat_map(|it| it.partitions.into_values()) {
             let what = format!("the acknowledgements for {key} were not confirmed");
@@ -305,7 +309,8 @@ impl Acks {
     /// The outcomes of each partition, as brokers demand them: ascending, and each offset once.
     pub(super) fn outcomes(&self) -> BTreeMap<PartitionId, Vec<Span>> {
         self.spans(|partition| {
-            let (mut spans, mut next) = (partition.outcomes.clone(), 0);
+            let mut spans = partition.outcomes.clone();
+            let mut next = 0;
             spans.sort_by_key(|it| it.first);
             // The member can get a record again while the program still has the earlier delivery.
             spans.retain_mut(|span| {
@@ -340,7 +345,8 @@ mod tests {
 
     #[test]
     fn acknowledgements_are_joined_and_sorted_and_name_each_offset_once() {
-        let (id, key) = (([1; 16], 0), Key { topic: "jobs".into(), partition: 0 });
+        let id = ([1; 16], 0);
+        let key = Key { topic: "jobs".into(), partition: 0 };
         let origin =
             Origin { broker: 1, session: Arc::default(), id, key, renewal: Duration::ZERO, redeliveries: 0 };
         let span = |(first, last, outcome)| Span { first, last, outcome };

@@ -90,7 +90,8 @@ impl Member {
 
     /// Runs until the consumer is closed.
     pub(super) async fn run(self) {
-        let (mut sessions, mut has_joined) = (FuturesUnordered::new(), false);
+        let mut sessions = FuturesUnordered::new();
+        let mut has_joined = false;
         let serving = async {
             let mut routing = Box::pin(self.next_routes(0));
             loop {
@@ -127,8 +128,10 @@ impl Member {
 
     /// Never returns.
     async fn send_heartbeats(&self, has_joined: &mut bool) {
-        let (mut epoch, mut pause, mut failures, mut log) =
-            (JOINS, FIRST_PAUSE, 0_u32, FailureLog::default());
+        let mut epoch = JOINS;
+        let mut pause = FIRST_PAUSE;
+        let mut failures = 0_u32;
+        let mut log = FailureLog::default();
         let is_receiving =
             |it: &Ledger| it.wants_records || it.asked_at.elapsed() < self.config.group.max_poll_interval;
         loop {
@@ -143,7 +146,8 @@ impl Member {
             if !is_receiving(&self.shared.ledger.lock()) {
                 self.assign(Vec::new());
                 self.leave().await;
-                (epoch, *has_joined) = (JOINS, false);
+                epoch = JOINS;
+                *has_joined = false;
                 self.shared.until(is_receiving).await;
             }
             // The coordinator may admit the member even if the consumer closes before the answer.
@@ -158,7 +162,8 @@ impl Member {
                     } else if !is_replaced(&error) {
                         self.report(error, &mut log);
                     }
-                    (failures, *has_joined) = (failures.saturating_add(1), epoch != JOINS);
+                    failures = failures.saturating_add(1);
+                    *has_joined = epoch != JOINS;
                     sleep(self.coordinator.backoff(failures)).await;
                     continue;
                 }
@@ -231,8 +236,10 @@ impl Member {
         let known = self.topics.iter().filter_map(|it| Some((cluster.topics.get(it)?.as_ref().ok()?.id, it)));
         // The assignment of a replaced cluster has no leaders.
         let known = known.filter(|_| cluster.incarnation == self.coordinator.incarnation());
-        let (names, assignment): (BTreeMap<_, _>, _) = (known.collect(), self.assignment.lock().clone());
-        let (mut new_leaders, mut is_complete) = (Vec::new(), true);
+        let names: BTreeMap<_, _> = known.collect();
+        let assignment = self.assignment.lock().clone();
+        let mut new_leaders = Vec::new();
+        let mut is_complete = true;
         self.shared.change(|ledger| {
             for (broker, leader) in &mut ledger.leaders {
                 leader.partitions.clear();

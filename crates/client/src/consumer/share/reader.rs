@@ -226,7 +226,8 @@ impl ShareConsumer {
 
     fn next(&mut self) -> Result<Next, Error> {
         loop {
-            let (now, mut ledger) = (Instant::now(), self.shared.ledger.lock());
+            let now = Instant::now();
+            let mut ledger = self.shared.ledger.lock();
             if let Some(error) = self.fatal.clone().or_else(|| ledger.error.take()) {
                 self.fatal = ledger.is_closing.then(|| error.clone());
                 return Err(error);
@@ -239,7 +240,9 @@ impl ShareConsumer {
                 .as_ref()
                 .is_some_and(|it| now < it.expires_at && ledger.is_current(&it.origin))
             {
-                (self.current, self.granted, ledger.asked_at) = (ledger.arrived.pop_front(), None, now);
+                self.current = ledger.arrived.pop_front();
+                self.granted = None;
+                ledger.asked_at = now;
                 if self.current.is_none() {
                     break;
                 }
@@ -267,7 +270,8 @@ impl ShareConsumer {
     }
 
     fn stop(&mut self) {
-        (self.current, self.granted) = (None, None);
+        self.current = None;
+        self.granted = None;
         self.shared.change(|ledger| {
             ledger.is_closing = true;
             ledger.arrived.clear();
@@ -277,7 +281,8 @@ impl ShareConsumer {
     /// Waits for a condition, until the deadline of a call.
     async fn wait(&mut self, holds: impl Fn(&SharedLedger) -> bool) {
         let Ok(running) = self.kafka.running() else { return };
-        let (deadline, mut changes) = (self.kafka.deadline(), self.shared.to_reader.subscribe());
+        let deadline = self.kafka.deadline();
+        let mut changes = self.shared.to_reader.subscribe();
         while !holds(&self.shared) && !self.shared.ledger.lock().has_ended {
             tokio::select! {
                 _ = changes.changed() => {}

@@ -131,7 +131,8 @@ impl<'a> Session<'a> {
     }
 
     async fn next_step(&self) -> Step {
-        let (shared, consuming) = (&self.member.shared, &self.member.consuming);
+        let shared = &self.member.shared;
+        let consuming = &self.member.consuming;
         let mut changes = shared.to_driver.subscribe();
         let new_turn = || {
             maybe_done(async {
@@ -191,7 +192,8 @@ impl<'a> Session<'a> {
         slots: Option<FetchSlots>,
         may_wait: bool,
     ) -> Result<(), Error> {
-        let (member, config) = (self.member, &self.member.config);
+        let member = self.member;
+        let config = &self.member.config;
         let mut acks = self.take_acks();
         if !acks.renewals.is_empty() || !acks.late_accepts.is_empty() {
             self.send_acks(mem::take(&mut acks), false).await?;
@@ -219,8 +221,11 @@ impl<'a> Session<'a> {
         space.resize(bytes);
 
         let lock = Duration::from_millis(answer.acquisition_lock_timeout_ms.max(0).unsigned_abs().into());
-        let (space, expires_at) = (Arc::new(space), Instant::now() + lock);
-        let (mut arrived, mut refusals, mut trouble) = (Vec::new(), Vec::new(), None);
+        let space = Arc::new(space);
+        let expires_at = Instant::now() + lock;
+        let mut arrived = Vec::new();
+        let mut refusals = Vec::new();
+        let mut trouble = None;
         let mut storage_error = None;
         let partitions = answer.responses.iter().flat_map(|it| &it.partitions);
         let is_redelivery = partitions.flat_map(|it| &it.acquired_records).any(|it| it.delivery_count > 1);
@@ -243,7 +248,8 @@ impl<'a> Session<'a> {
                     }
                 } else if let Records::Bytes(batches) = data.records {
                     // A renewal may wait behind a fetch.
-                    let (session, renewal) = (session.clone(), lock + config.fetch_max_wait);
+                    let session = session.clone();
+                    let renewal = lock + config.fetch_max_wait;
                     let origin = Origin { broker: self.broker, session, id, key, renewal, redeliveries };
                     arrived.extend(Acquired::new(
                         origin,
@@ -273,7 +279,8 @@ impl<'a> Session<'a> {
         }
         member.shared.change(|ledger| {
             let leader = ledger.leaders.entry(self.broker).or_default();
-            (leader.sent, leader.is_fetching) = (Default::default(), false);
+            leader.sent = Default::default();
+            leader.is_fetching = false;
             leader.storage_error = storage_error;
             if !arrived.is_empty() && !ledger.is_closing {
                 ledger.stop_fetching();
@@ -291,7 +298,8 @@ impl<'a> Session<'a> {
         bytes: usize,
         records: i32,
     ) -> ShareFetchRequest {
-        let (shared, broker) = (self.member.shared.clone(), self.broker);
+        let shared = self.member.shared.clone();
+        let broker = self.broker;
         let batch = |span: &Span| share_fetch::AcknowledgementBatch {
             first_offset: span.first,
             last_offset: span.last,
@@ -312,7 +320,8 @@ impl<'a> Session<'a> {
         let mut forgotten = mem::replace(&mut self.named, assigned.keys().copied().collect());
         forgotten.extend(outcomes.keys());
         forgotten.retain(|id| !assigned.contains_key(id));
-        let (member, config) = (self.member, &self.member.config);
+        let member = self.member;
+        let config = &self.member.config;
         let of_link =
             self.connection.as_ref().map_or(Window::default().bytes(), |it| it.traffic().response_bytes());
         let max_bytes = bytes.min(config.fetch_max_bytes).min(of_link.max(config.fetch_min_bytes));
@@ -341,7 +350,8 @@ impl<'a> Session<'a> {
     }
 
     async fn send_acks(&mut self, acks: Outgoing, closes: bool) -> Result<(), Error> {
-        let (shared, broker) = (self.member.shared.clone(), self.broker);
+        let shared = self.member.shared.clone();
+        let broker = self.broker;
         let batch = |span: &Span| share_acknowledge::AcknowledgementBatch {
             first_offset: span.first,
             last_offset: span.last,
@@ -431,7 +441,8 @@ impl<'a> Session<'a> {
         answer_max: usize,
         wait: Duration,
     ) -> Result<(R::Response, usize), Error> {
-        let (kafka, incarnation) = (&self.member.kafka, self.leader(|it| it.incarnation));
+        let kafka = &self.member.kafka;
+        let incarnation = self.leader(|it| it.incarnation);
         let connection = match &mut self.connection {
             Some(connection) => connection,
             none => {
@@ -472,9 +483,11 @@ impl<'a> Session<'a> {
 
     /// Ends the session. The next fetch opens a new one.
     fn fail(&mut self, error: Error) {
-        let (member, too_long) = (self.member, TooLong::find(&error));
+        let member = self.member;
+        let too_long = TooLong::find(&error);
         self.disconnect();
-        (self.epoch, self.named) = (OPENS, BTreeSet::new());
+        self.epoch = OPENS;
+        self.named = BTreeSet::new();
         self.back_off(true);
         let Some(bytes) = too_long.and_then(|it| usize::try_from(it.length).ok()) else {
             member.shared.change(|ledger| ledger.end_session(self.broker, &error));
@@ -485,7 +498,8 @@ impl<'a> Session<'a> {
             ledger.end_session(self.broker, &Error::new(ErrorKind::Retriable, what.as_str()));
             let what =
                 format!("{what}, which is more than memory_budget (buffer.memory) allows for consumers");
-            (ledger.error, ledger.is_closing) = (Some(Error::new(ErrorKind::Config, what)), true);
+            ledger.error = Some(Error::new(ErrorKind::Config, what));
+            ledger.is_closing = true;
         });
     }
 

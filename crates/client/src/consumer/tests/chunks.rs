@@ -143,7 +143,8 @@ fn records_keep_the_memory_of_their_batch_reserved_but_copies_do_not() {
     let mut reader = Reader::of(&[batch(0, 2, 0)], 0, None);
     let consuming = reader.opener.consuming().clone();
     reader.chunk.open_next(&mut reader.opener, &mut None).unwrap();
-    let (kept, owned) = (reader.chunk.next_record().unwrap(), reader.chunk.next_record().unwrap());
+    let kept = reader.chunk.next_record().unwrap();
+    let owned = reader.chunk.next_record().unwrap();
     drop(reader);
     let owned = owned.into_owned();
     assert!(consuming.try_reserve(BUDGET).is_none());
@@ -173,7 +174,8 @@ fn a_position_has_the_epoch_of_the_record_before_it() {
 
 #[test]
 fn only_complete_batches_count() {
-    let (first, second) = (batch(5, 2, 1), batch(7, 3, 2));
+    let first = batch(5, 2, 1);
+    let second = batch(7, 3, 2);
     let all = [&first[..], &second[..]].concat();
     for cut in 0..=all.len() {
         let came = complete(Bytes::copy_from_slice(&all[..cut]), Position::at(6));

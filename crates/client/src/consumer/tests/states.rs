@@ -35,7 +35,8 @@ impl TestConsumer {
     }
 
     fn with(partitions: i32, change: fn(&mut ConsumerConfig, &mut ClientConfig)) -> Self {
-        let (mut config, mut client) = (ConsumerConfig::default(), ClientConfig::default());
+        let mut config = ConsumerConfig::default();
+        let mut client = ClientConfig::default();
         change(&mut config, &mut client);
         let state = ConsumerState::new(Arc::new(config), Arc::new(client), Jitter::seeded(1));
         let mut consumer = Self { state, consuming: consuming(SHARE), now: Instant::now(), epoch: 5 };

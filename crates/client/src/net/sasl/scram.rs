@@ -93,7 +93,9 @@ impl<'a> Challenge<'a> {
         let challenge = Self::parse(message, own_nonce)
             .ok_or_else(|| refused("the broker sent an invalid SCRAM challenge"))?;
         if !ITERATIONS.contains(&challenge.iterations) {
-            let (asked, least, most) = (challenge.iterations, ITERATIONS.start(), ITERATIONS.end());
+            let asked = challenge.iterations;
+            let least = ITERATIONS.start();
+            let most = ITERATIONS.end();
             return Err(refused(format!(
                 "the broker asks for {asked} SCRAM iterations; {least} to {most} are allowed"
             )));

@@ -31,7 +31,8 @@ impl Accumulator {
             fit = self.slots[slot].partition.fit(record, wall, &self.settings.limits);
         }
         self.check_size(record, wall, fit.bytes())?;
-        let (account, bytes) = (self.slots[slot].account, fit.bytes());
+        let account = self.slots[slot].account;
+        let bytes = fit.bytes();
         if !self.take_space(account, bytes, self.slots[slot].bytes == 0, ticket) {
             return Err(Refusal::NoSpace { account, bytes, fails_alone: self.fails_alone(slot, now()) });
         }
@@ -107,8 +108,10 @@ impl Accumulator {
     /// The slot of a partition, which is added if it is new.
     pub(super) fn slot(&mut self, topic: usize, index: i32) -> usize {
         let known = &mut self.topics[topic];
-        let (name, leader) = (known.name.clone(), known.leader(index));
-        let (next, stalled_account) = (self.slots.len(), known.stalled_account);
+        let name = known.name.clone();
+        let leader = known.leader(index);
+        let next = self.slots.len();
+        let stalled_account = known.stalled_account;
         match known.slot(index) {
             Some(Some(slot)) => return *slot,
             Some(none) => *none = Some(next),

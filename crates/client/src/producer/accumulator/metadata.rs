@@ -20,7 +20,9 @@ impl Accumulator {
         self.not_learnt = None;
         self.cluster = cluster.clone();
         self.budget.set_brokers(cluster.brokers.len());
-        let ((least, most), row, mut jitter) = (self.settings.backoff, self.row(), self.jitter.clone());
+        let (least, most) = self.settings.backoff;
+        let row = self.row();
+        let mut jitter = self.jitter.clone();
         self.each_refresh(|refresh| {
             refresh.answered(now, row, |answers| jitter.backoff(answers, least, most));
         });
@@ -62,7 +64,10 @@ impl Accumulator {
         for at in 0..self.slots.len() {
             self.end_stall(at);
             let slot = &mut self.slots[at];
-            (slot.leader, slot.held, slot.is_queued, slot.failures) = (None, None, false, 0);
+            slot.leader = None;
+            slot.held = None;
+            slot.is_queued = false;
+            slot.failures = 0;
             slot.partition
                 .start_over(&replaced)
                 .into_iter()
@@ -89,7 +94,8 @@ impl Accumulator {
             let slot = &mut self.slots[at];
             // A backoff or throttle of the old leader does not apply to the new one.
             slot.not_before = now;
-            (slot.leader, slot.held) = (leader, None);
+            slot.leader = leader;
+            slot.held = None;
             if leader.is_some() {
                 self.end_stall(at);
                 self.choose_account(at);

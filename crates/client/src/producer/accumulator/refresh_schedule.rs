@@ -65,7 +65,8 @@ mod tests {
 
     #[test]
     fn the_backoff_grows_while_the_same_question_is_repeated() {
-        let (mut refresh, row) = (RefreshSchedule::default(), Duration::from_secs(2));
+        let mut refresh = RefreshSchedule::default();
+        let row = Duration::from_secs(2);
         assert_eq!(refresh.due(), None);
         let mut now = Duration::from_secs(100);
         for answers in 1..4 {

@@ -53,7 +53,8 @@ impl Accumulator {
         let has_backlog = slot.account == of_topic && slot.bytes > self.settings.limits.batch_bytes;
         let leader = slot.leader.filter(|_| slot.stall.is_none() && !has_backlog);
         let account = leader.map_or(of_topic, Account::Broker);
-        let (before, bytes) = (mem::replace(&mut slot.account, account), slot.bytes);
+        let before = mem::replace(&mut slot.account, account);
+        let bytes = slot.bytes;
         self.move_bytes(before, account, bytes);
     }
 

@@ -116,7 +116,9 @@ impl Topic {
 
     /// Makes the topic unknown again. Its slots stay.
     pub(super) fn forget_description(&mut self) {
-        (self.id, self.leaders, self.missing) = ([0; 16], Vec::new(), None);
+        self.id = [0; 16];
+        self.leaders = Vec::new();
+        self.missing = None;
     }
 
     /// The leader of a partition, if it has one.

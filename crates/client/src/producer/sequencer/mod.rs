@@ -301,7 +301,10 @@ impl Sequencer {
 
     fn begin(&mut self, identity: Identity) {
         self.identity = Some(identity);
-        (self.next_sequence, self.is_spent, self.flows, self.returned) = (0, false, false, 0);
+        self.next_sequence = 0;
+        self.is_spent = false;
+        self.flows = false;
+        self.returned = 0;
     }
 
     fn again(&mut self) -> AfterAttempt {

@@ -142,14 +142,17 @@ impl Session {
         if self.requests.kafka.running()?.pool.incarnation() != self.requests.incarnation() {
             return Err(fenced_by_new_cluster());
         }
-        let (identity, adds_partitions) = (self.identity(), self.requests.protocol == Protocol::V1);
+        let identity = self.identity();
+        let adds_partitions = self.requests.protocol == Protocol::V1;
         self.shared.change(|state| {
             state.accumulator.begin_transaction(identity, adds_partitions, self.shared.now())
         });
         self.may_be_committed.store(false, Ordering::Relaxed);
         self.has_repeated.store(false, Ordering::Relaxed);
         let mut state = self.state.lock();
-        (state.phase, state.offset_calls, state.offsets) = (Phase::Open, 0, Vec::new());
+        state.phase = Phase::Open;
+        state.offset_calls = 0;
+        state.offsets = Vec::new();
         Ok(())
     }
 
@@ -172,7 +175,8 @@ impl Session {
             .iter()
             .map(|(key, &offset)| (key.clone(), (offset, group.epoch_at(key, offset))))
             .collect();
-        let (identity, coordinator) = (self.identity(), self.coordinator_of(group.group_id()));
+        let identity = self.identity();
+        let coordinator = self.coordinator_of(group.group_id());
         let attempt = || async {
             if self.requests.protocol == Protocol::V1 {
                 self.requests.add_group(identity, &coordinator).await?;

@@ -62,7 +62,8 @@ impl Copier<'_> {
             let mut records = Vec::new();
             let mut bytes = 0;
             source.pending_records(&route, &mut |record| -> Result {
-                (count, bytes) = (count + usize::from(route.topic().is_some()), bytes + record.batch.len());
+                count += usize::from(route.topic().is_some());
+                bytes += record.batch.len();
                 records.push(record);
                 if records.len() < ROWS_AT_ONCE && bytes <= BYTES_AT_ONCE {
                     return Ok(());

@@ -99,7 +99,9 @@ fn a_running_mirror_follows_a_share_group_and_its_switch_waits_for_the_members()
         &["from topic create t -p 1 >out\n", QUEUE, script].concat(),
         "3\n7\nGroup q can start in the target.",
     );
-    let (group_id, member_id, subscribed_topic_names) = ("q".into(), "m".into(), Some(vec!["t".into()]));
+    let group_id = "q".into();
+    let member_id = "m".into();
+    let subscribed_topic_names = Some(vec!["t".into()]);
     let mut member = from.client();
     member.call(
         1,

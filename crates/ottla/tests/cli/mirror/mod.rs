@@ -66,7 +66,8 @@ fn record(value: &str) -> NewRecord<'_> {
 
 #[test]
 fn records_keep_offsets_times_and_headers_on_the_disk() {
-    let (from, dir) = (source(&[]), tempfile::tempdir().unwrap());
+    let from = source(&[]);
+    let dir = tempfile::tempdir().unwrap();
     let to = TestBroker::in_directory(dir.path(), &[]);
     let large = sample_or_full(600, 6000);
     let total = 5 * 300 - 3 * 7 + large;
@@ -105,7 +106,8 @@ The target has everything. Stop the mirror, and start the clients in the target.
 
 #[test]
 fn gaps_stay_even_if_they_are_longer_than_a_segment() {
-    let (from, dir) = (Cluster::builder().topic("t", 1).start(), tempfile::tempdir().unwrap());
+    let from = Cluster::builder().topic("t", 1).start();
+    let dir = tempfile::tempdir().unwrap();
     from.append_compacted("t", 0, &[record("a"), record("b")], 3);
     for _ in 0..40_000 {
         from.append_compacted("t", 0, &[record("c")], u16::MAX);

@@ -92,7 +92,8 @@ impl Transactional {
 
 #[test]
 fn a_commit_can_be_repeated_in_the_target_and_ids_in_use_there_stay() {
-    let (from, dir) = (source(&[]), tempfile::tempdir().unwrap());
+    let from = source(&[]);
+    let dir = tempfile::tempdir().unwrap();
     let to = TestBroker::in_directory(dir.path(), &[]);
     let pair = Pair::new(from.address(), to.address());
     let [old, new, aborted, late, used] =
@@ -141,7 +142,8 @@ fn a_copied_producer_id_that_the_target_has_given_out_can_only_repeat_its_commit
     let to = TestBroker::start(&[]);
     let own = Transactional::begin(&to, "own");
     assert_eq!(import(&to, &CopiedId::encode([&committed(own.1, 2)])), ErrorCode::NONE);
-    let (fenced, none) = (ErrorCode::PRODUCER_FENCED, ErrorCode::NONE);
+    let fenced = ErrorCode::PRODUCER_FENCED;
+    let none = ErrorCode::NONE;
     assert_eq!(
         [0, 1, 2, 3].map(|epoch| Transactional("a", own.1, epoch).end(&to, 3, true)),
         [fenced, none, none, fenced]
@@ -153,7 +155,8 @@ fn a_copied_producer_id_that_the_target_has_given_out_can_only_repeat_its_commit
 
 #[test]
 fn invalid_copied_ids_are_refused() {
-    let (to, valid) = (TestBroker::start(&[]), CopiedId::encode([&committed(1, 0)]));
+    let to = TestBroker::start(&[]);
+    let valid = CopiedId::encode([&committed(1, 0)]);
     let cut = (1..valid.len()).map(|length| valid[..length].to_vec());
     let negative = CopiedId::encode([&committed(-1, 0)]).to_vec();
     for value in cut.chain([negative, vec![255; 30], valid.repeat(CopiedId::COUNT_MAX + 1)]) {

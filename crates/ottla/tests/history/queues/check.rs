@@ -48,8 +48,10 @@ pub enum Anomaly {
 }
 
 pub fn check(events: &[Event]) -> Vec<Anomaly> {
-    let (mut finished_at, mut anomalies) = (BTreeMap::new(), Vec::new());
-    let (mut unsettled, mut rejected) = (BTreeSet::new(), BTreeSet::new());
+    let mut finished_at = BTreeMap::new();
+    let mut anomalies = Vec::new();
+    let mut unsettled = BTreeSet::new();
+    let mut rejected = BTreeSet::new();
     for (at, event) in events.iter().enumerate() {
         match *event {
             Event::Written(id) => _ = unsettled.insert(id),
@@ -63,7 +65,8 @@ pub fn check(events: &[Event]) -> Vec<Anomaly> {
             _ => {}
         }
     }
-    let (mut jobs, mut letters) = (BTreeMap::new(), BTreeSet::new());
+    let mut jobs = BTreeMap::new();
+    let mut letters = BTreeSet::new();
     // A member may be faster than the answer to the producer.
     for event in events {
         match *event {

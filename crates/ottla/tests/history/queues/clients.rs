@@ -147,7 +147,8 @@ impl World {
     /// Without brokers, the clients wait.
     pub fn set_brokers(&self, brokers: &[SocketAddr]) {
         let mut state = self.state.lock();
-        (state.brokers, state.era) = (brokers.to_vec(), state.era + 1);
+        state.brokers = brokers.to_vec();
+        state.era += 1;
         state.http.clear();
     }
 
@@ -234,8 +235,9 @@ impl Visit<'_> {
         if is_ending.load(Ordering::Relaxed) || (backlog > BACKLOG_MAX && !dice.one_in(10)) {
             return Err(Failure::Disconnected);
         }
-        let (count, timestamp, mut builder) =
-            (1 + dice.below(20), SystemClock::new().wall(), BatchBuilder::new());
+        let count = 1 + dice.below(20);
+        let timestamp = SystemClock::new().wall();
+        let mut builder = BatchBuilder::new();
         let first = last_id.fetch_add(count as u64, Ordering::Relaxed);
         let ids = first..first + count as u64;
         for id in ids.clone() {
@@ -245,7 +247,8 @@ impl Visit<'_> {
                 .push(&NewRecord { timestamp, key: None, value: Some(&id.to_be_bytes()), headers })
                 .unwrap();
         }
-        let (index, records) = (dice.below(PARTITIONS) as i32, builder.build().unwrap().into());
+        let index = dice.below(PARTITIONS) as i32;
+        let records = builder.build().unwrap().into();
         let partition_data = vec![PartitionProduceData { index, records, ..Default::default() }];
         let name = dice.pick(&[JOBS, JOBS, JOBS, LATER]).into();
         let topic_data = vec![TopicProduceData { name, partition_data, ..Default::default() }];

@@ -13,7 +13,8 @@ use super::check::Job;
 
 /// `None` unless the request has succeeded.
 pub fn post(mut socket: TcpStream, path: &str, body: &Value) -> Option<Value> {
-    let (body, mut response) = (body.to_string(), String::new());
+    let body = body.to_string();
+    let mut response = String::new();
     let request =
         format!("POST {path} HTTP/1.0\r\nHost: localhost\r\nContent-Length: {}\r\n\r\n{body}", body.len());
     socket.set_read_timeout(Some(Duration::from_secs(30))).ok()?;

@@ -40,7 +40,8 @@ fn kills() {
     each_seed(|dice| {
         let data = tempfile::tempdir().unwrap();
         let (first, http) = Broker::start_with_http(data.path());
-        let (address, mut broker) = (first.address, Some(first));
+        let address = first.address;
+        let mut broker = Some(first);
         World::run(&[address], &[http], dice, |world| {
             for _ in 0..Run::sample_or_full(1, CRASHES) {
                 world.await_progress(dice);
@@ -71,7 +72,9 @@ fn cut_power(options: &Options, crashes: usize) {
         let setup = Setup { settings: &["http.listen=127.0.0.1:0"], ..Setup::default() };
         let start = |image| SimMachine::start(image, options, &setup);
         let first = start(MachineImage::default());
-        let (address, http, mut machine) = (first.address(), first.broker().http_address(), Some(first));
+        let address = first.address();
+        let http = first.broker().http_address();
+        let mut machine = Some(first);
         World::run(&[address], &[http], dice, |world| {
             for _ in 0..crashes {
                 world.await_progress(dice);
@@ -97,7 +100,8 @@ fn cut_power(options: &Options, crashes: usize) {
 #[test]
 fn restores_of_each_cut() {
     simulate(1, |seed| {
-        let (dice, mut moments) = (&Dice::new(seed), Vec::new());
+        let dice = &Dice::new(seed);
+        let mut moments = Vec::new();
         let setup = Setup { settings: &["http.listen=127.0.0.1:0"], ..Setup::default() };
         let site = bucket::Site { options: Machine::new(Durability::Fsync).options, setup, dice };
         let host = site.start();
@@ -116,7 +120,8 @@ fn restores_of_each_cut() {
 #[test]
 fn restores_of_the_parts_of_a_backlog() {
     simulate(1, |seed| {
-        let (dice, mut moments) = (&Dice::new(seed), Vec::new());
+        let dice = &Dice::new(seed);
+        let mut moments = Vec::new();
         let setup = Setup { settings: &["http.listen=127.0.0.1:0"], ..Setup::default() };
         let site = bucket::Site { options: Machine::new(Durability::Fsync).options, setup, dice };
         let copy = ottla_storage_bucket::CopyOptions { backlog_bytes: 16 << 10, ..Default::default() };
@@ -137,7 +142,8 @@ fn restores_of_the_parts_of_a_backlog() {
 #[test]
 fn brokers_of_a_simulated_cluster_fail() {
     simulate(1, |seed| {
-        let (dice, site) = (&Dice::new(seed), Site::new());
+        let dice = &Dice::new(seed);
+        let site = Site::new();
         let members: [Member; 2] = site.start();
         let brokers = members.each_ref().map(|it| it.kafka.address());
         let http = members.each_ref().map(|it| it.kafka.http_address());
@@ -190,7 +196,8 @@ fn brokers_of_a_cluster_fail() {
         World::run(&cluster.addresses(), &http(&cluster), dice, |world| {
             for _ in 0..CRASHES {
                 world.await_progress(dice);
-                let (failing, mut others) = (dice.below(3), http(&cluster));
+                let failing = dice.below(3);
+                let mut others = http(&cluster);
                 others.remove(failing);
                 world.set_http(&others);
                 let broker = &mut cluster.brokers[failing];

@@ -61,7 +61,8 @@ pub fn prepare(target: Target<'_>) {
 
 /// Runs the applications until `faults` returns, and until each record has its outcome.
 pub fn load<T>(network: &Arc<Network>, history: &History, dice: &Dice, faults: impl FnOnce() -> T) -> T {
-    let (is_over, own_dice) = (&AtomicBool::new(false), Dice::new(dice.seed()));
+    let is_over = &AtomicBool::new(false);
+    let own_dice = Dice::new(dice.seed());
     let applications = async move || {
         let start = || Application {
             network,
@@ -167,10 +168,12 @@ impl Application<'_> {
         txn: Option<TxnId>,
         send: impl Fn(Record) -> Result<Delivery, Box<dyn Error>>,
     ) -> Outcome {
-        let (partitions, mut sent) = ([(); 2].map(|()| self.dice.pick(&PARTITIONS)), Vec::new());
+        let partitions = [(); 2].map(|()| self.dice.pick(&PARTITIONS));
+        let mut sent = Vec::new();
         for _ in 0..=self.dice.below(6) {
             let id = RecordId { producer, number: self.records.replace(self.records.get() + 1) };
-            let (partition, padding) = (self.dice.pick(&partitions), self.padding());
+            let partition = self.dice.pick(&partitions);
+            let padding = self.padding();
             let batch = Batch { partition, txn, records: vec![id], padding };
             let mut record = Record::new(partition.0)
                 .partition(partition.1)

@@ -39,7 +39,9 @@ struct Member {
 
 pub fn run(seed: u64) {
     start_log();
-    let (dice, history, cluster) = (&Dice::new(seed), History::default(), SimCluster::new(seed));
+    let dice = &Dice::new(seed);
+    let history = History::default();
+    let cluster = SimCluster::new(seed);
     let options = Options {
         upload_interval: Duration::from_millis(dice.pick(&[5, 30, 250])),
         inline_bytes_per_second: dice.pick(&[0, 2000, 1 << 20]),
@@ -88,8 +90,8 @@ impl Site<'_> {
             vec![Endpoint { listener: "PLAINTEXT".into(), host: HOST.into(), port: port(number) }];
         let options =
             Options { node: Node { id: number as i32, zone: None, endpoints }, ..self.options.clone() };
-        let (settings, runtime) =
-            ([&*format!("node.id={number}"), clients::KEEP_RECORDS], self.thread.handle());
+        let settings = [&*format!("node.id={number}"), clients::KEEP_RECORDS];
+        let runtime = self.thread.handle();
         loop {
             let host = runtime.block_on(async { self.cluster.host() });
             let setup = Setup {

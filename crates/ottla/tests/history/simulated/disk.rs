@@ -21,8 +21,10 @@ const POWER_CUTS: usize = 3;
 
 pub fn run(seed: u64) {
     start_log();
-    let (dice, history) = (&Dice::new(seed), History::default());
-    let (network, mut options) = (Network::new(1, dice), Machine::new(Durability::Fsync).options);
+    let dice = &Dice::new(seed);
+    let history = History::default();
+    let network = Network::new(1, dice);
+    let mut options = Machine::new(Durability::Fsync).options;
     options.checkpoint_interval = dice.time(1000);
     // The broker forgets evicted producers when it starts. So a run has either evictions or power cuts.
     let evicts = seed % 4 == 1;

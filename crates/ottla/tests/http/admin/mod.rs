@@ -38,7 +38,8 @@ fn each_route_needs_its_permission() {
     let mut web = secured();
     assert_eq!(api(&web, "POST", "topics", json!({"name": "t"})).0, 201);
     let cluster = |operation| (operation, "CLUSTER", "kafka-cluster");
-    let (none, no_rules) = (Value::Null, json!({"permissions": []}));
+    let none = Value::Null;
+    let no_rules = json!({"permissions": []});
     let check = "permissions/check?user=ann&operation=alter&resource_type=cluster";
     for (method, path, body, (operation, resource_type, name), allowed) in [
         ("GET", "users", &none, cluster("DESCRIBE"), 200),

@@ -13,7 +13,8 @@ use crate::cli::shell::Shell;
 
 #[test]
 fn resets_show_in_the_lag_at_once() {
-    let (web, path) = (Web::start(&[]), "/api/v1/groups/a%2Fb/offsets");
+    let web = Web::start(&[]);
+    let path = "/api/v1/groups/a%2Fb/offsets";
     create(&web, "t", 2, json!({}));
     send(&web, "t", json!(vec![json!({"value": "v"}); 10]));
     assert_eq!(web.call("POST", path, &json!({"to": "latest"})).0, 404);
@@ -51,7 +52,8 @@ fn resets_show_in_the_lag_at_once() {
 
 #[test]
 fn deleted_records_are_no_lag_in_any_interface() {
-    let (web, path) = (Web::start(&[]), "/api/v1/groups/g/offsets");
+    let web = Web::start(&[]);
+    let path = "/api/v1/groups/g/offsets";
     let shell = Shell::new(web.broker.addresses[0]);
     create(&web, "t", 1, json!({}));
     send(&web, "t", json!(vec![json!({"value": "v"}); 10]));
@@ -107,8 +109,8 @@ fn members_of_both_protocols_show_and_prevent_changes() {
             ..Default::default()
         },
     );
-    let (member_id, assignment) =
-        (joined.member_id, b"\0\0\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\0\0\0\0\0"[..].into());
+    let member_id = joined.member_id;
+    let assignment = b"\0\0\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\0\0\0\0\0"[..].into();
     let assignments =
         vec![SyncGroupRequestAssignment { member_id: member_id.clone(), assignment, ..Default::default() }];
     client.call(
@@ -141,8 +143,10 @@ fn members_of_both_protocols_show_and_prevent_changes() {
 
 #[test]
 fn records_without_a_commit_never_show_as_no_lag() {
-    let (web, path) = (Web::start(&[]), "/api/v1/groups/g/offsets");
-    let (shell, mut client) = (Shell::new(web.broker.addresses[0]), web.broker.client());
+    let web = Web::start(&[]);
+    let path = "/api/v1/groups/g/offsets";
+    let shell = Shell::new(web.broker.addresses[0]);
+    let mut client = web.broker.client();
     create(&web, "t", 2, json!({}));
     web.call("POST", path, &json!({"to": "latest", "topic": "t", "partition": 0}));
     let join = ConsumerGroupHeartbeatRequest {

@@ -135,7 +135,8 @@ fn slow_uploads_leave_memory_for_responses_and_others_do_not_wait_for_ever() {
 fn simultaneous_appends_wait_for_memory() {
     let web = Web::start(&["--memory", "32MiB"]);
     create(&web, "t", 1, json!({"compression.type": "zstd"}));
-    let (agent, url) = (&web.agent, &format!("{}{TOPICS}/t/records", web.url));
+    let agent = &web.agent;
+    let url = &format!("{}{TOPICS}/t/records", web.url);
     let body = &json!({"records": [{"value": "v".repeat(500_000)}]}).to_string();
     std::thread::scope(|scope| {
         for _ in 0..16 {

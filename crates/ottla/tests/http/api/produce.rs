@@ -55,7 +55,8 @@ fn keys_choose_partitions_as_in_java_and_a_bad_record_stops_all() {
 
 #[test]
 fn every_codec_is_written_and_searched() {
-    let (web, long) = (Web::start(&[]), "€".repeat(400_000) + "needle");
+    let web = Web::start(&[]);
+    let long = "€".repeat(400_000) + "needle";
     for codec in ["gzip", "snappy", "lz4", "zstd"] {
         create(&web, codec, 1, json!({"compression.type": codec, "max.message.bytes": 2_000_000}));
         send(&web, codec, json!([{"value": "hay"}, {"value": long}, {"value": "hay"}]));
@@ -83,8 +84,8 @@ fn a_large_record_passes_unless_its_schedule_could_not_deliver_it() {
 fn confluents_format() {
     let web = Web::start(&[]);
     let post = |format: &str, records: &str| {
-        let (media, body) =
-            (format!("application/vnd.kafka.{format}.v2+json"), format!(r#"{{"records":{records}}}"#));
+        let media = format!("application/vnd.kafka.{format}.v2+json");
+        let body = format!(r#"{{"records":{records}}}"#);
         let mut response = web.request("POST", "/topics/t", &[("content-type", &media)], body.as_bytes());
         response.body_mut().read_to_string().unwrap().parse::<Value>().unwrap()
     };

@@ -67,7 +67,8 @@ fn store(web: &Web, index: i32, records: Records, transaction: Option<&str>) {
 
 /// One field of all records of the topic `t`, page by page.
 fn paged(web: &Web, query: &str, field: &str) -> Vec<i64> {
-    let (mut all, mut cursor) = (Vec::new(), String::new());
+    let mut all = Vec::new();
+    let mut cursor = String::new();
     loop {
         let (records, end) = read(web, "t", &format!("{query}&cursor={cursor}"));
         all.extend(records.as_array().unwrap().iter().map(|it| it[field].as_i64().unwrap()));
@@ -148,12 +149,14 @@ fn a_search_keeps_within_its_times_and_goes_on_after_its_last_page() {
 fn only_committed_records_show() {
     let web = Web::start(&[]);
     create(&web, "t", 1, json!({"retention.ms": -1}));
-    let (mut client, transactional_id) = (web.broker.client(), Some("x".into()));
+    let mut client = web.broker.client();
+    let transactional_id = Some("x".into());
     let init = client.call(
         1,
         &InitProducerIdRequest { transactional_id, transaction_timeout_ms: 600_000, ..Default::default() },
     );
-    let (producer_id, mut producer_epoch) = (init.producer_id, init.producer_epoch);
+    let producer_id = init.producer_id;
+    let mut producer_epoch = init.producer_epoch;
     for (time, outcome) in [(10, Some(false)), (20, Some(true)), (30, Some(false)), (40, None)] {
         let batch = BatchBuilder::new().transactional().producer(
             ProducerId(producer_id),
@@ -216,7 +219,8 @@ fn matches_that_are_removed_during_a_search_do_not_count_towards_its_limit() {
     let web = Web::start(&[]);
     create(&web, "t", 1, json!({"retention.ms": -1}));
     // The search finds all records of this batch at once, but the socket has space for only some of them.
-    let (mut batch, value) = (BatchBuilder::new(), vec![b'x'; 200_000]);
+    let mut batch = BatchBuilder::new();
+    let value = vec![b'x'; 200_000];
     for _ in 0..100 {
         batch
             .push(&NewRecord { timestamp: TimestampMs(1), value: Some(&value), ..Default::default() })
@@ -250,7 +254,8 @@ fn a_reader_learns_that_deletion_has_overtaken_it() {
     let web = Web::start(&[]);
     create(&web, "t", 1, json!({"retention.ms": -1}));
     write_large_table(&web);
-    let (download, page) = (lines(&web, "t", "format=jsonl"), read(&web, "t", "order=oldest&limit=1").1);
+    let download = lines(&web, "t", "format=jsonl");
+    let page = read(&web, "t", "order=oldest&limit=1").1;
     client(&web, "topic delete-records t --before 199 -p 0 --yes");
 
     let warning = "some records were deleted before the search reached them, the first in partition 0";
@@ -266,8 +271,8 @@ fn a_download_has_the_keys_that_compaction_moves_to_its_end() {
     let web = Web::start(&["--set", "log.cleaner.backoff.ms=20"]);
     create(&web, "t", 1, json!({"cleanup.policy": "compact", "max.compaction.lag.ms": 1}));
     write_large_table(&web);
-    let (download, backwards) =
-        (lines(&web, "t", "format=jsonl"), lines(&web, "t", "format=jsonl&order=newest"));
+    let download = lines(&web, "t", "format=jsonl");
+    let backwards = lines(&web, "t", "format=jsonl&order=newest");
     send(&web, "t", (0..199).map(|key| json!({"key": key.to_string(), "value": "new"})).collect());
     assert!(eventually(|| read(&web, "t", "order=oldest&limit=1").0[0]["offset"] == 199));
 
@@ -286,7 +291,8 @@ fn a_key_that_is_replaced_during_its_lookup_is_found() {
     create(&web, "t", 1, json!({"cleanup.policy": "compact,delete"}));
     send(&web, "t", json!([{"key": "k", "value": "\0\0\0\0\x01\x54"}]));
     // This search waits a second for the silent registry, and the lookup waits for its turn.
-    let (_search, _request) = (lines(&web, "t", ""), registry.accept().unwrap());
+    let _search = lines(&web, "t", "");
+    let _request = registry.accept().unwrap();
     let mut lookup = web.request("GET", &format!("{TOPICS}/t/last?key=k"), &[], &[]);
     send(&web, "t", json!([{"key": "k", "value": "new"}]));
     client(&web, "topic delete-records t --before 1 -p 0 --yes");
@@ -310,7 +316,8 @@ fn a_search_that_skips_later_segments_says_so_and_a_download_skips_none() {
     assert!(read(&web, "t", "time=5").1["warning"].is_null());
     let mut times = (10..).step_by(10);
     assert!(eventually(|| {
-        let (mut batch, timestamp) = (BatchBuilder::new(), TimestampMs(times.next().unwrap()));
+        let mut batch = BatchBuilder::new();
+        let timestamp = TimestampMs(times.next().unwrap());
         batch.push(&NewRecord { timestamp, value: Some(&vec![0; 900_000]), ..Default::default() }).unwrap();
         append(&web, 0, batch, None, &[]);
         read(&web, "t", "time=5").1["warning"].as_str().is_some_and(|it| it.contains("far out of order"))
@@ -326,7 +333,8 @@ fn a_batch_that_is_too_large_to_decompress_is_skipped() {
     let web = Web::start(&["--memory", "32MiB"]);
     create(&web, "t", 1, json!({"retention.ms": -1}));
     append(&web, 0, BatchBuilder::new(), None, &[1]);
-    let (mut batch, value) = (BatchBuilder::new(), vec![b'x'; 9 << 20]);
+    let mut batch = BatchBuilder::new();
+    let value = vec![b'x'; 9 << 20];
     batch.push(&NewRecord { timestamp: TimestampMs(2), value: Some(&value), ..Default::default() }).unwrap();
     let mut zstd = ottla_records::Compressor::new(Compression::Zstd).unwrap();
     store(&web, 0, Records::Bytes(batch.build_compressed(&mut zstd).unwrap()), None);
@@ -343,7 +351,8 @@ fn a_line_that_is_too_long_is_cut_in_a_search_and_skipped_in_a_file() {
     create(&web, "t", 1, json!({"retention.ms": -1, "max.message.bytes": 8 << 20}));
     // Each byte of the first record has an escape of six bytes.
     for (key, byte, bytes) in [("a", 0, 7 << 19), ("b", b'x', 6 << 20), ("c", b'x', 1)] {
-        let (mut batch, value) = (BatchBuilder::new(), vec![byte; bytes]);
+        let mut batch = BatchBuilder::new();
+        let value = vec![byte; bytes];
         let (key, value) = (Some(key.as_bytes()), Some(&value[..]));
         batch.push(&NewRecord { timestamp: TimestampMs(1), key, value, ..Default::default() }).unwrap();
         store(&web, 0, Records::Bytes(batch.build().unwrap()), None);
@@ -387,7 +396,8 @@ fn followers_get_new_records_and_free_their_place() {
     assert_eq!(web.status("/api/v1/topics/t/records?format=csv"), 429);
     // Short searches and lookups wait for the remaining places.
     thread::scope(|scope| {
-        let (agent, url) = (&web.agent, &web.url);
+        let agent = &web.agent;
+        let url = &web.url;
         for path in ["records?limit=1", "last?key=k"].into_iter().cycle().take(40) {
             scope.spawn(move || {
                 let mut response = agent.get(format!("{url}{TOPICS}/t/{path}")).call().unwrap();

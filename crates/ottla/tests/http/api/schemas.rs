@@ -76,7 +76,8 @@ fn records_are_decoded_and_a_silent_registry_stalls_no_page() {
     // The registry answers once.
     thread::scope(|scope| {
         scope.spawn(|| {
-            let (mut stream, body) = (registry.accept().unwrap().0, r#"{"schema":"\"int\""}"#);
+            let mut stream = registry.accept().unwrap().0;
+            let body = r#"{"schema":"\"int\""}"#;
             BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
             write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
         });

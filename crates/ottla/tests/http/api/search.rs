@@ -83,7 +83,8 @@ fn pages_count_each_record_and_each_unparsed_one_once() {
     let value = |at: i32| if at % 3 == 0 { r#"{"a":1,"b":NaN}"# } else { r#"{"a":1}"# };
     send(&web, "t", (0..90).map(|at| json!({"partition": at % 2, "value": value(at)})).collect());
     for order in ["newest", "oldest"] {
-        let (mut sums, mut cursor) = ([0; 2], json!(""));
+        let mut sums = [0; 2];
+        let mut cursor = json!("");
         while let Some(text) = cursor.as_str() {
             let (_, mut end) =
                 read(&web, "t", &format!("filter=value.a&order={order}&limit=7&cursor={text}"));
@@ -104,8 +105,8 @@ fn a_download_has_only_records_unless_it_is_not_exact() {
     let fields = ["topic", "key", "value", "value_base64"].map(|it| &lines[2][it]);
     assert_eq!(json!(fields), json!(["t", "\0\0\0\u{7}", "81a6616d6f756e7409", "gaZhbW91bnQJ"]));
 
-    let (time, value) =
-        (&lines[1]["timestamp"], r#"{""name"": ""Meyer"", ""status"": ""FAILED"", ""amount"": 7}"#);
+    let time = &lines[1]["timestamp"];
+    let value = r#"{""name"": ""Meyer"", ""status"": ""FAILED"", ""amount"": 7}"#;
     let expected = format!(
         "\u{feff}partition,offset,timestamp,key,value,headers\r\n0,1,{time},\"'=b\",\"{value}\",\"[]\"\r\n"
     );

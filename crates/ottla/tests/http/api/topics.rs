@@ -9,7 +9,8 @@ fn setting(list: &Value, name: &str) -> Value {
 
 #[test]
 fn topics_are_created_listed_changed_and_deleted() {
-    let (web, path) = (Web::start(&[]), "/api/v1/topics/a");
+    let web = Web::start(&[]);
+    let path = "/api/v1/topics/a";
     create(&web, "a", 2, json!({"retention.ms": "10min", "segment.bytes": "2MiB", "segment.ms": 600_000}));
     create(&web, "b", 1, json!({}));
     create(&web, "ab", 3, json!({}));
@@ -53,8 +54,8 @@ fn topics_are_created_listed_changed_and_deleted() {
 
 #[test]
 fn settings_change_and_secrets_stay_inside() {
-    let (web, path) =
-        (Web::start(&["--set", "schema.registry.url=http://user:hunter2@127.0.0.1:0"]), "/api/v1/settings");
+    let web = Web::start(&["--set", "schema.registry.url=http://user:hunter2@127.0.0.1:0"]);
+    let path = "/api/v1/settings";
     let change = |settings| web.call("PATCH", path, &json!({"settings": settings})).0;
     assert_eq!(
         [json!({"log.cleaner.backoff.ms": 900}), json!({"http.listen": "off"})].map(change),

@@ -103,7 +103,8 @@ fn damage_in_a_hidden_topic_shows_without_its_name() {
 fn a_lack_of_inodes_gets_its_own_advice() {
     let (web, disk) = on_small_disk(&[]);
     check(&web, "inodes-low", "");
-    let (others, samples) = (disk.join("others"), scrape(&web));
+    let others = disk.join("others");
+    let samples = scrape(&web);
     assert_eq!(samples["ottla_disk_inodes"], 1000.0);
     fs::create_dir(&others).unwrap();
     let create = |number: usize| fs::write(others.join(number.to_string()), "");
@@ -134,7 +135,8 @@ fn a_disk_limit_that_other_files_exceed_shows() {
         "disk-limit-exceeded",
         "[..]|the disk is [..] MiB above its limit of 50 %, because other [..]|du -h -d 1 /[..]",
     );
-    let (mounts, inside) = (web.broker.proc("ns/mnt"), web.dir.path().join("disk"));
+    let mounts = web.broker.proc("ns/mnt");
+    let inside = web.dir.path().join("disk");
     let ottla = format!("nsenter --mount={mounts} {:?}", env!("CARGO_BIN_EXE_ottla"));
     let output =
         shell(&web).run(&format!("{ottla} storage backup {inside:?}/copy --data {inside:?}/data 2>&1"));

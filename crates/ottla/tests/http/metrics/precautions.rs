@@ -15,7 +15,8 @@ const FLAGS: [&str; 3] = [
 #[test]
 fn the_precautions_of_a_repair_show_until_they_are_lifted() {
     let web = Web::start_in(dir(), &FLAGS);
-    let (shell, data) = (Shell::new(web.broker.addresses[0]), web.dir.path().join("data"));
+    let shell = Shell::new(web.broker.addresses[0]);
+    let data = web.dir.path().join("data");
     shell.check("ottla topic create orders >/dev/null", "");
     shell.check("ottla acl add --user eve --operation read --topic orders >/dev/null", "");
     web.broker.stop(Signal::TERM);

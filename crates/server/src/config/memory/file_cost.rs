@@ -12,7 +12,8 @@ const VALUE: usize = 400;
 const TABLE: usize = 1400;
 
 pub fn file_cost(file: &[u8]) -> usize {
-    let (mut cost, mut previous) = (file.len() * COST_PER_BYTE, &[][..]);
+    let mut cost = file.len() * COST_PER_BYTE;
+    let mut previous = &[][..];
     for line in file.split(|byte| b"\r\n".contains(byte)).map(<[u8]>::trim_ascii) {
         cost += TOKENS;
         if !matches!(line, [] | [b'#', ..]) {
@@ -26,7 +27,8 @@ pub fn file_cost(file: &[u8]) -> usize {
 fn line_cost(line: &[u8], previous: &[u8]) -> usize {
     // Keys that begin alike share their tables.
     let shared = line.iter().zip(previous).take_while(|(own, other)| own == other && **own != b'{').count();
-    let (mut cost, mut is_quoted) = (TOKENS, false);
+    let mut cost = TOKENS;
+    let mut is_quoted = false;
     for (at, byte) in line.iter().enumerate() {
         is_quoted ^= *byte == b'"';
         // Separators count in a string too, because it can hold a list or the levels of an MQTT filter.

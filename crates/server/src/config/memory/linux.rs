@@ -162,7 +162,8 @@ fn groups_in(mount: &str, groups: &str) -> Option<Vec<Group>> {
     let (_, group) = groups.find(|(controllers, _)| has(controllers, controller))?;
     // The names of systemd's units can have backslashes.
     let mut paths = paths.split(' ').skip(3).map(|path| path.replace("\\040", " ").replace("\\134", "\\"));
-    let (root, point) = (paths.next()?, paths.next()?);
+    let root = paths.next()?;
+    let point = paths.next()?;
     // A container mounts only its own part of the tree. A group outside of the namespace begins with `..`.
     let group = Path::new(group).strip_prefix(root).ok()?;
     if group.components().any(|it| it == Component::ParentDir) {

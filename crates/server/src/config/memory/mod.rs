@@ -176,7 +176,8 @@ impl Config {
     /// The reason why the budget does not fit, if it does not.
     pub(super) fn budget_fault(&self) -> Option<String> {
         let limit = self.memory.limits.iter().min_by_key(|limit| limit.largest_budget())?;
-        let (budget, most) = (self.settings.memory_budget, limit.largest_budget());
+        let budget = self.settings.memory_budget;
+        let most = limit.largest_budget();
         (budget > most).then(|| {
             format!("{BUDGET} is {} MiB, but {limit}, which leaves {} MiB for it", budget >> 20, most >> 20)
         })

@@ -38,7 +38,8 @@ fn version_2_has_the_lowest_limit_of_the_group_and_its_parents() {
 
 #[test]
 fn version_1_also_has_the_limit_of_hidden_parents() {
-    let (groups, own) = ("5:cpu:/x\n4:memory:/docker/a\n0::/", "memory.limit_in_bytes");
+    let groups = "5:cpu:/x\n4:memory:/docker/a\n0::/";
+    let own = "memory.limit_in_bytes";
     check(groups, ("/docker/a", V1), &[(own, "7")], Some(7));
     check(groups, ("/docker/a", V1), &[(own, "9223372036854771712")], None);
     check(

@@ -23,8 +23,9 @@ fn the_members_of_a_classic_group_must_join_again() {
         ..Default::default()
     };
     let joined = client.call(3, &joining);
-    let (group_id, member_id, generation_id) =
-        (joining.group_id.clone(), joined.member_id, joined.generation_id);
+    let group_id = joining.group_id.clone();
+    let member_id = joined.member_id;
+    let generation_id = joined.generation_id;
     let beating = HeartbeatRequest {
         group_id: group_id.clone(),
         member_id: member_id.clone(),

@@ -117,7 +117,8 @@ fn fault(temporary: &Temporary, path: &str) {
 #[tokio::test]
 async fn a_temporary_broker_leaves_nothing_behind_and_has_no_faults() {
     let temporary = Server::temporary().await.unwrap();
-    let (address, mut client) = (temporary.brokers()[0].1, client(&temporary, 0));
+    let address = temporary.brokers()[0].1;
+    let mut client = client(&temporary, 0);
     metadata(&mut client, &["a"]);
     assert_eq!(try_produce(&mut client, "a", 0), ErrorCode::NONE);
     assert_eq!(http(&temporary, "GET", "topics", &[], "").1["items"][0]["name"], "a");
@@ -135,7 +136,8 @@ async fn a_temporary_broker_leaves_nothing_behind_and_has_no_faults() {
 #[test]
 fn the_file_of_a_real_broker_gives_its_settings_but_not_its_places() {
     let dir = tempfile::tempdir().unwrap();
-    let (file, data) = (dir.path().join("ottla.toml"), dir.path().join("real"));
+    let file = dir.path().join("ottla.toml");
+    let data = dir.path().join("real");
     let places = "listen = [\"192.0.2.1:9092\"]\nadvertise = \"kafka.example:9092\"\n\"http.listen\" = \"192.0.2.1:9080\"\n\
                   \"mqtt.listen\" = \"192.0.2.1:1883\"\n\"cluster.bucket\" = \"s3://real/events\"";
     fs::write(&file, format!("data = {data:?}\n{places}\n\"num.partitions\" = 4\n")).unwrap();
@@ -148,7 +150,8 @@ fn the_file_of_a_real_broker_gives_its_settings_but_not_its_places() {
 
 #[test]
 fn a_configuration_that_cannot_work_is_refused() {
-    let (builder, taken) = (Server::builder, TcpListener::bind("127.0.0.1:0").unwrap());
+    let builder = Server::builder;
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = taken.local_addr().unwrap();
     for (builder, cause) in [
         (builder().data("real").temporary(), "--data: data: a temporary broker has data of its own"),

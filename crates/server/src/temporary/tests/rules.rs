@@ -63,7 +63,8 @@ fn a_dropped_request_takes_effect_only_if_the_rule_says_after() {
 #[test]
 fn a_delayed_request_holds_up_its_connection_but_no_other() {
     let (temporary, mut slow) = start();
-    let (faults, clock) = (temporary.faults(), SystemClock::new());
+    let faults = temporary.faults();
+    let clock = SystemClock::new();
     faults.add_rule(Rule::delay(Duration::from_millis(200)).topic("a").count(1)).unwrap();
     assert_eq!(try_produce(&mut slow, "a", 0), ErrorCode::NONE);
     assert!(clock.monotonic() >= Duration::from_millis(200));
@@ -80,7 +81,8 @@ fn a_delayed_request_holds_up_its_connection_but_no_other() {
 #[test]
 fn a_fetch_that_waits_carries_no_records_past_a_new_rule() {
     let (temporary, mut consumer) = start();
-    let (faults, request) = (temporary.faults(), fetch(&metadata(&mut consumer, &["a"])));
+    let faults = temporary.faults();
+    let request = fetch(&metadata(&mut consumer, &["a"]));
     let request = FetchRequest { min_bytes: 1, ..request };
     let counter = faults.add_rule(Rule::delay(Duration::ZERO).request("Fetch").count(1)).unwrap();
     let waiting = consumer.send(17, &request);
@@ -153,7 +155,8 @@ fn an_error_for_one_topic_leaves_the_others_alone() {
 fn an_error_for_one_partition_leaves_the_others_alone() {
     let temporary =
         Server::builder().set("num.partitions", 2).temporary().faults(true).start_blocking().unwrap();
-    let (faults, mut client) = (temporary.faults(), client(&temporary, 0));
+    let faults = temporary.faults();
+    let mut client = client(&temporary, 0);
     let topics = metadata(&mut client, &["a"]);
     let add = |rule: Rule, partition| faults.add_rule(rule.topic("a").partition(partition)).unwrap().id;
     let missing = add(Rule::drop_before(), 2);
@@ -207,7 +210,8 @@ fn no_batch_overtakes_the_refused_first_batch_of_a_producer() {
     let producer = client.call(4, &InitProducerIdRequest::default());
     temporary.faults().add_rule(refusal("Produce").count(1)).unwrap();
     let send = |sequence| {
-        let (id, epoch) = (ProducerId(producer.producer_id), ProducerEpoch(producer.producer_epoch));
+        let id = ProducerId(producer.producer_id);
+        let epoch = ProducerEpoch(producer.producer_epoch);
         let mut batch = BatchBuilder::new().producer(id, epoch, Sequence(sequence));
         batch.push(&NewRecord::default()).unwrap();
         let mut request = produce(&["a"], 0);

@@ -53,7 +53,8 @@ fn level(ownership: &mut Ownership, subscription: &[usize]) {
 /// How many partitions each member gets. If they do not divide evenly, the members that have the most get one
 /// more, because then fewer partitions move.
 fn shares(counts: &[usize], partitions: usize) -> Vec<usize> {
-    let (share, rest) = (partitions / counts.len(), partitions % counts.len());
+    let share = partitions / counts.len();
+    let rest = partitions % counts.len();
     let mut by_count: Vec<_> = (0..counts.len()).collect();
     by_count.sort_by_key(|member| std::cmp::Reverse(counts[*member]));
     let mut shares = vec![share; counts.len()];

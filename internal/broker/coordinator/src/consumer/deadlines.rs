@@ -71,7 +71,8 @@ mod tests {
     #[test]
     fn only_an_earlier_deadline_moves_an_entry() {
         let seconds = Duration::from_secs;
-        let (one, two) = (MemberId::from("one"), MemberId::from("two"));
+        let one = MemberId::from("one");
+        let two = MemberId::from("two");
         let mut deadlines = Deadlines::default();
         deadlines.watch(&one, seconds(10));
         deadlines.watch(&two, seconds(20));

@@ -352,7 +352,8 @@ impl Member {
     /// may also send its previous epoch, if the answer with the current one got lost, but only if it owns no
     /// partitions it had to revoke.
     fn check_epoch(&self, heartbeat: &Heartbeat) -> Result<(), Refusal> {
-        let (received, current) = (heartbeat.member_epoch, self.current.epoch);
+        let received = heartbeat.member_epoch;
+        let current = self.current.epoch;
         let lost_an_answer = || {
             received < current
                 && received == self.current.previous_epoch

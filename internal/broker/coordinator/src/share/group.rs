@@ -148,7 +148,8 @@ impl ShareGroup {
         let mut changed = Changed::default();
         if sent == MemberEpoch::LEAVES {
             self.members.remove(&member_id);
-            let (heartbeat_interval, members) = (Duration::ZERO, vec![member_id.clone()]);
+            let heartbeat_interval = Duration::ZERO;
+            let members = vec![member_id.clone()];
             let accepted = Accepted { member_id, member_epoch: sent, heartbeat_interval, assignment: None };
             return Ok((accepted, self.assign(members, topics)));
         }
@@ -173,7 +174,8 @@ impl ShareGroup {
     }
 
     fn check(&self, heartbeat: &Heartbeat) -> Result<(), Refusal> {
-        let (sent, known) = (heartbeat.member_epoch, self.members.get(&heartbeat.member_id));
+        let sent = heartbeat.member_epoch;
+        let known = self.members.get(&heartbeat.member_id);
         if heartbeat.member_id.as_str().trim().is_empty() {
             return Err(Refusal::Invalid("the member id must not be empty"));
         } else if sent < MemberEpoch::LEAVES {
@@ -203,7 +205,8 @@ impl ShareGroup {
         topics.sort();
         topics.dedup();
         let rack = heartbeat.rack.clone().or_else(|| known?.rack.clone());
-        let (client_id, client_host) = (heartbeat.client_id.clone(), heartbeat.client_host.clone());
+        let client_id = heartbeat.client_id.clone();
+        let client_host = heartbeat.client_host.clone();
         Some(MemberProfile { rack, client_id, client_host, topics }).filter(|it| known != Some(it))
     }
 
@@ -211,7 +214,8 @@ impl ShareGroup {
     pub fn tick(&mut self, topics: &dyn Topics, now: Duration) -> Changed {
         let gone = Vec::from_iter(self.members.extract_if(.., |_, it| it.deadline <= now).map(|it| it.0));
         if self.next_rotation().is_some_and(|due| due <= now) {
-            (self.rotations, self.rotated_at) = (self.rotations + 1, now);
+            self.rotations += 1;
+            self.rotated_at = now;
         } else if gone.is_empty() {
             return Changed::default();
         }
@@ -238,7 +242,8 @@ impl ShareGroup {
         for (at, member) in self.members.values().enumerate() {
             member.profile.topics.iter().for_each(|name| subscribers.entry(name).or_default().push(at));
         }
-        let (known, mut existing) = (std::mem::take(&mut self.known_topics), Vec::new());
+        let known = std::mem::take(&mut self.known_topics);
+        let mut existing = Vec::new();
         for (name, members) in subscribers.iter() {
             let topic = topics.topic(name).filter(|it| it.partitions > 0);
             let id = topic.as_ref().map(|it| it.id);
@@ -250,7 +255,8 @@ impl ShareGroup {
             existing.iter().map(|(_, count, members)| members.len().max(*count)).sum();
         let passes = (self.pairs_max / pairs_per_pass.max(1)).max(1);
         self.is_partial = existing.iter().any(|(_, count, members)| passes < members.len().min(*count));
-        let (mut assigned, mut turn) = (vec![Vec::new(); self.members.len()], self.rotations * passes);
+        let mut assigned = vec![Vec::new(); self.members.len()];
+        let mut turn = self.rotations * passes;
         for (id, count, members) in existing {
             for index in 0..members.len().max(count) {
                 for pass in 0..passes.min(members.len()).min(count) {

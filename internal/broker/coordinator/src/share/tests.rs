@@ -99,7 +99,8 @@ fn a_wrong_acknowledgement_changes_nothing() {
 
 #[test]
 fn one_bad_record_is_given_up_alone() {
-    let (mut window, mut deliveries) = (window(), Vec::new());
+    let mut window = window();
+    let mut deliveries = Vec::new();
     while window.next_available(&RULES) < Some(10) {
         let (offsets, count) = take(&mut window, ONE, 1, false).remove(0);
         let outcome = if offsets.contains(&2) { Outcome::Release } else { Outcome::Accept };
@@ -124,7 +125,9 @@ fn locks_expire_unless_they_are_renewed_and_a_closed_session_counts_as_a_failure
 
 #[test]
 fn the_back_off_doubles_up_to_its_limit() {
-    let (mut window, rules, mut waits) = (window(), Rules { backoff: seconds(1), ..RULES }, Vec::new());
+    let mut window = window();
+    let rules = Rules { backoff: seconds(1), ..RULES };
+    let mut waits = Vec::new();
     for _ in 0..3 {
         take(&mut window, ONE, 1, true);
         let release = [Acknowledgement { offsets: 0..1, outcome: Outcome::Release }];
@@ -138,7 +141,8 @@ fn the_back_off_doubles_up_to_its_limit() {
 
 #[test]
 fn a_window_without_pages_stalls_at_its_limit_of_waiting_records() {
-    let (mut window, rules) = (window(), Rules { backoff: seconds(1), ..RULES });
+    let mut window = window();
+    let rules = Rules { backoff: seconds(1), ..RULES };
     while let Some(next) = window.next_available(&rules) {
         let mut taking = Taking {
             holder: ONE,
@@ -162,7 +166,9 @@ proptest! {
     /// The model has one entry for each record that a member holds, and one for each finished record.
     #[test]
     fn no_record_has_two_holders_and_none_returns_or_vanishes(steps in prop::collection::vec((0..6_u8, 0..3_u64, 1..30_i64), 0..80)) {
-        let (mut window, mut held, mut finished) = (window(), BTreeMap::new(), Vec::new());
+        let mut window = window();
+        let mut held = BTreeMap::new();
+        let mut finished = Vec::new();
         for (step, holder, number) in steps {
             let holder = Holder(holder);
             if step < 2 {
@@ -244,7 +250,8 @@ fn in_a_large_work_queue_each_member_gets_every_partition_in_turn() {
         [(6, 9, 18, true), (7, 5, 14, true), (3, 6, 18, false)]
     {
         let mut group = ShareGroup::new(GroupEpoch(0), [], settings, Duration::ZERO);
-        (group.pairs_max, group.rotates) = (pairs_max, true);
+        group.pairs_max = pairs_max;
+        group.rotates = true;
         for member in 0..members {
             let joining = heartbeat(&member.to_string(), 0, Some(&[&"t".repeat(partitions)]));
             group.heartbeat(&joining, &ByLength, Duration::ZERO).unwrap();

@@ -88,7 +88,8 @@ impl Spread {
     /// How much of its part of the standbys for the task's owner a process has, in percent.
     fn percent(&self, task: Task, holder: usize) -> usize {
         let owner = self.owners[&task];
-        let ((members, tasks), held) = (self.sizes[owner], self.held.get(&(owner, holder)).unwrap_or(&0));
+        let (members, tasks) = self.sizes[owner];
+        let held = self.held.get(&(owner, holder)).unwrap_or(&0);
         100 * held * (self.members - members) / (tasks * self.each * self.sizes[holder].0)
     }
 
@@ -99,7 +100,9 @@ impl Spread {
 
 impl<'a> Placement<'a> {
     fn new(members: &'a [&'a Member]) -> Self {
-        let (mut numbers, mut by_process, mut loads) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut numbers = BTreeMap::new();
+        let mut by_process = Vec::new();
+        let mut loads = Vec::new();
         for (member, it) in members.iter().enumerate() {
             let process = *numbers.entry(&it.row.process).or_insert(by_process.len());
             by_process.resize(numbers.len(), BTreeSet::new());
@@ -120,8 +123,8 @@ impl<'a> Placement<'a> {
 
     fn place_active(&mut self, mut open: BTreeSet<Task>) {
         let share = (self.in_process.len() + open.len()) / self.members.len();
-        let (running, with_state) =
-            (self.earlier(Role::Active), [self.earlier(Role::Standby), self.on_disk()].concat());
+        let running = self.earlier(Role::Active);
+        let with_state = [self.earlier(Role::Standby), self.on_disk()].concat();
         let mut spare = self.spare_tasks(&open, &running, &with_state);
         let mut offer = |placement: &mut Self, load: Load, task| {
             if load.tasks < share + spare[load.process].min(1) && open.remove(&task) {
@@ -174,7 +177,8 @@ impl<'a> Placement<'a> {
             }
         }
         turns.sort();
-        let (given, mut spare) = (self.members.len() - turns.len(), vec![0; self.by_process.len()]);
+        let given = self.members.len() - turns.len();
+        let mut spare = vec![0; self.by_process.len()];
         for (.., process) in turns.into_iter().take(total % self.members.len() - given) {
             spare[process] += 1;
         }

@@ -279,10 +279,11 @@ impl StreamsGroup {
             self.raise_epoch();
         }
         if self.assignment_due().is_some_and(|at| at <= now) {
-            let (members, counts) =
-                (Vec::from_iter(self.members.values()), self.row.tasks.as_deref().unwrap_or_default());
+            let members = Vec::from_iter(self.members.values());
+            let counts = self.row.tasks.as_deref().unwrap_or_default();
             let mut targets = assign(&members, &self.row.topology, counts, self.row.standbys).into_iter();
-            (self.row.assignment_epoch, self.changed.group) = (self.epoch.0, true);
+            self.row.assignment_epoch = self.epoch.0;
+            self.changed.group = true;
             self.assign_from = now + self.settings.assignment_interval;
             self.change_members(|row| row.target = targets.next().unwrap_or_default());
         }

@@ -43,13 +43,15 @@ impl StreamsGroup {
         now: Duration,
     ) -> Result<Accepted, Refusal> {
         heartbeat.check()?;
-        let (id, owned) = (&heartbeat.member_id, self.owned(heartbeat));
+        let id = &heartbeat.member_id;
+        let owned = self.owned(heartbeat);
         self.check_sender(heartbeat, owned.as_ref())?;
         if let Some(topology) = &heartbeat.topology {
             self.join(heartbeat, topology, now)?;
         }
         if heartbeat.shuts_down && self.row.shutdown_by.is_none() {
-            (self.row.shutdown_by, self.changed.group) = (Some(id.as_str().into()), true);
+            self.row.shutdown_by = Some(id.as_str().into());
+            self.changed.group = true;
         }
         let session_ends = now + self.settings.session_timeout;
         if heartbeat.member_epoch < MemberEpoch::JOINS {
@@ -58,10 +60,8 @@ impl StreamsGroup {
             return Ok(Accepted { member_epoch: heartbeat.member_epoch, ..Accepted::default() });
         }
         self.update_targets(topics, now);
-        let (epoch, mut answer) = (
-            self.row.assignment_epoch,
-            Accepted { topology: self.row.topology.clone(), ..Accepted::default() },
-        );
+        let epoch = self.row.assignment_epoch;
+        let mut answer = Accepted { topology: self.row.topology.clone(), ..Accepted::default() };
         self.change_member(id, |member, others| {
             let before = member.row.assigned();
             update(member, heartbeat, &answer.topology);
@@ -75,7 +75,8 @@ impl StreamsGroup {
                 && assigned == before
                 && owned.is_none_or(|owned| owned == assigned);
             answer.assignment = (!is_known).then_some(assigned);
-            (member.session_ends, member.was_answered) = (session_ends, true);
+            member.session_ends = session_ends;
+            member.was_answered = true;
         });
         Ok(self.complete(answer, heartbeat))
     }
@@ -109,7 +110,8 @@ impl StreamsGroup {
 
     /// The reported tasks. Tasks that the topology lacks are left out, and one stands for all that the member was never given.
     pub(super) fn owned(&self, heartbeat: &Heartbeat) -> Option<Tasks> {
-        let (mut tasks, mut has_foreign) = (Tasks::new(), false);
+        let mut tasks = Tasks::new();
+        let mut has_foreign = false;
         let row = self.members.get(&heartbeat.member_id).map(|it| &it.row);
         for (id, role, partitions) in heartbeat.owned.as_ref()? {
             let Some(first) = self.row.topology.task(&(id.clone(), 0)) else { continue };
@@ -127,8 +129,9 @@ impl StreamsGroup {
 
     fn check_sender(&self, heartbeat: &Heartbeat, owned: Option<&Tasks>) -> Result<(), consumer::Refusal> {
         use consumer::Refusal;
-        let (id, received, instance) =
-            (&heartbeat.member_id, heartbeat.member_epoch, &heartbeat.client.instance_id);
+        let id = &heartbeat.member_id;
+        let received = heartbeat.member_epoch;
+        let instance = &heartbeat.client.instance_id;
         if self.is_dead {
             return Err(Refusal::Dead);
         }
@@ -137,7 +140,8 @@ impl StreamsGroup {
             .and_then(|it| self.instances.get_key_value(it))
             .filter(|(_, owner)| *owner != id);
         if let Some((instance_id, owner)) = other_owner {
-            let (instance_id, owner) = (instance_id.clone(), owner.clone());
+            let instance_id = instance_id.clone();
+            let owner = owner.clone();
             if !heartbeat.joins() {
                 return Err(Refusal::FencedInstance { instance_id, owner });
             }
@@ -182,12 +186,14 @@ impl StreamsGroup {
                 assignment_epoch: self.epoch.0,
                 ..GroupRow::default()
             };
-            (self.plan, self.assign_from) = (None, now + self.settings.initial_delay);
+            self.plan = None;
+            self.assign_from = now + self.settings.initial_delay;
         } else if *topology != self.row.topology {
             return Err(Refusal::OtherTopology);
         } else if self.row.shutdown_by.is_some() && self.members.values().all(|it| it.row.is_away()) {
             // Static members that restart within their sessions would otherwise stop again and again.
-            (self.row.shutdown_by, self.changed.group) = (None, true);
+            self.row.shutdown_by = None;
+            self.changed.group = true;
         }
         let of_instance =
             heartbeat.client.instance_id.as_ref().and_then(|it| self.instances.get(it)).cloned();
@@ -206,8 +212,9 @@ impl StreamsGroup {
         if heartbeat.member_epoch == MemberEpoch::LEAVES_FOR_NOW {
             self.change_member(&heartbeat.member_id, |member, _| {
                 member.row.held.clear();
-                (member.row.epoch, member.session_ends, member.revoke_by) =
-                    (heartbeat.member_epoch.0, session_ends, None);
+                member.row.epoch = heartbeat.member_epoch.0;
+                member.session_ends = session_ends;
+                member.revoke_by = None;
             });
         } else {
             self.remove(&heartbeat.member_id);
@@ -220,8 +227,8 @@ impl StreamsGroup {
 fn update(member: &mut Member, heartbeat: &Heartbeat, topology: &Topology) {
     let row = &mut member.row;
     if heartbeat.joins() {
-        (member.client, row.process) =
-            (heartbeat.client.clone(), heartbeat.process.clone().unwrap_or_default());
+        member.client = heartbeat.client.clone();
+        row.process = heartbeat.process.clone().unwrap_or_default();
     }
     row.rack = heartbeat.rack.clone().or(row.rack.take());
     row.endpoint = heartbeat.endpoint.clone().or(row.endpoint.take());

@@ -126,7 +126,8 @@ impl Member {
         }
         let row = &mut self.row;
         if row.epoch != epoch {
-            (row.previous_epoch, row.epoch) = (row.epoch, epoch);
+            row.previous_epoch = row.epoch;
+            row.epoch = epoch;
         }
         for (&task, &role) in &row.target {
             if row.held.get(&task).is_none_or(|it| it.role != role)

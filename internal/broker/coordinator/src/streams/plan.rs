@@ -37,7 +37,8 @@ impl Plan {
                 partitions.insert(name.clone(), found);
             }
         }
-        let (mut tasks, mut missing) = (Vec::new(), InternalTopics::new());
+        let mut tasks = Vec::new();
+        let mut missing = InternalTopics::new();
         for subtopology in &topology.subtopologies {
             copartition(subtopology, &mut partitions)?;
             let count = subtopology

@@ -89,7 +89,8 @@ impl Heartbeat {
 
     /// Runs the checks that need no group.
     pub(super) fn check(&self) -> Result<(), Refusal> {
-        let (joins, instance) = (self.joins(), self.client.instance_id.as_ref());
+        let joins = self.joins();
+        let instance = self.client.instance_id.as_ref();
         let faults = [
             (self.member_id.as_str().trim().is_empty(), "the member id must not be empty"),
             (instance.is_some_and(|it| it.as_str().trim().is_empty()), "the instance id must not be empty"),

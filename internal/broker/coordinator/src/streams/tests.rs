@@ -182,7 +182,8 @@ impl Application {
             _ if is_lost => {}
             Ok(answer) => {
                 thread.running.extend(answer.assignment.iter().flatten());
-                (thread.epoch, thread.told) = (answer.member_epoch.0, answer.assignment.or(thread.told));
+                thread.epoch = answer.member_epoch.0;
+                thread.told = answer.assignment.or(thread.told);
             }
             Err(Refusal::Member(consumer::Refusal::FencedEpoch { .. })) => thread = Thread::default(),
             Err(other) => panic!("{other}"),
@@ -213,7 +214,9 @@ impl Application {
 
     /// Checks the invariants on the tasks that really run, and stores the reported changes.
     fn check(&mut self) {
-        let (active, mut owned, mut held) = (self.tasks(Role::Active), BTreeSet::new(), BTreeSet::new());
+        let active = self.tasks(Role::Active);
+        let mut owned = BTreeSet::new();
+        let mut held = BTreeSet::new();
         assert!(active.iter().all(|(task, _)| owned.insert(*task)), "a task has two owners");
         assert!(
             active.union(&self.tasks(Role::Standby)).all(|(task, number)| held.insert((*task, number % 3))),
@@ -268,7 +271,8 @@ fn no_task_has_two_owners_and_no_process_holds_a_task_twice() {
             }
             app.check();
         }
-        (app.group.settings.assignment_interval, app.topics.0[2].1) = (Duration::ZERO, 6);
+        app.group.settings.assignment_interval = Duration::ZERO;
+        app.topics.0[2].1 = 6;
         app.restart();
         (0..7).for_each(|number| app.beat(number, false, false));
         app.settle();
@@ -303,7 +307,8 @@ fn few_tasks_move_and_standbys_take_over() {
 #[test]
 fn an_older_epoch_may_commit_only_for_tasks_that_stayed() {
     let mut app = Application::stable(2);
-    let (old, kept) = (MemberEpoch(app.threads[&0].epoch), app.tasks(Role::Active));
+    let old = MemberEpoch(app.threads[&0].epoch);
+    let kept = app.tasks(Role::Active);
     app.threads.remove(&1);
     app.send(&heartbeat(1, -1, &Tasks::new())).unwrap();
     app.settle();
@@ -318,7 +323,8 @@ fn an_older_epoch_may_commit_only_for_tasks_that_stayed() {
 #[test]
 fn a_static_member_returns_to_its_tasks_and_fences_its_predecessor() {
     let mut app = Application::stable(2);
-    let (epoch, none) = (app.group.epoch(), Tasks::new());
+    let epoch = app.group.epoch();
+    let none = Tasks::new();
     let successor = Heartbeat { member_id: "new".into(), ..heartbeat(0, 0, &none) };
     assert!(matches!(
         app.send(&successor),
@@ -335,7 +341,8 @@ fn a_static_member_returns_to_its_tasks_and_fences_its_predecessor() {
 
 #[test]
 fn a_shutdown_ends_when_all_static_members_have_left() {
-    let (mut app, none) = (Application::stable(2), Tasks::new());
+    let mut app = Application::stable(2);
+    let none = Tasks::new();
     app.send(&Heartbeat { shuts_down: true, ..heartbeat(0, -2, &none) }).unwrap();
     assert_eq!(app.send(&heartbeat(0, 0, &none)).unwrap().statuses, [Status::Shutdown("0".into())]);
     for number in 0..2 {
@@ -364,7 +371,8 @@ fn members_that_do_not_revoke_or_fall_silent_are_removed() {
 fn tasks_count_against_memory_before_they_are_assigned() {
     let topics = Existing(vec![("a", 1000), ("b", 1), ("log", 1)]);
     let mut group = StreamsGroup::new(StreamsSettings { initial_delay: Duration::from_secs(3), ..SETTINGS });
-    let (join, bytes) = (heartbeat(0, 0, &Tasks::new()), StreamsGroup::assigned_bytes(&[1001]));
+    let join = heartbeat(0, 0, &Tasks::new());
+    let bytes = StreamsGroup::assigned_bytes(&[1001]);
     assert!(group.growth_by(&join, &topics) > bytes);
     assert_eq!(group.heartbeat(&join, &topics, Duration::ZERO).unwrap().assignment, Some(Tasks::new()));
     assert!(group.held_bytes() > bytes);

@@ -103,7 +103,8 @@ impl Topology {
         if !self.subtopologies.is_sorted_by(|one, next| one.id < next.id) {
             return Err("two subtopologies have the same id".into());
         }
-        let (counts, mut read) = (inherit_counts(self, |_| 1), BTreeSet::new());
+        let counts = inherit_counts(self, |_| 1);
+        let mut read = BTreeSet::new();
         for subtopology in &self.subtopologies {
             if subtopology.id.len() > ID_BYTES_MAX {
                 return Err(format!("the id of a subtopology has more than {ID_BYTES_MAX} bytes"));
@@ -152,7 +153,8 @@ impl Subtopology {
 /// Gives each repartition topic without a count the greatest count among the inputs of its writers. A join on a foreign key
 /// forms a cycle. The greatest counts spread first, so one visit to each subtopology is enough even then.
 pub(super) fn inherit_counts(topology: &Topology, of_source: impl Fn(&str) -> u32) -> Counts {
-    let (readers, mut counts) = (topology.readers(), Counts::new());
+    let readers = topology.readers();
+    let mut counts = Counts::new();
     for it in &topology.subtopologies {
         counts.extend(it.sources.iter().map(|name| (name.clone(), of_source(name))));
         counts.extend(

@@ -118,7 +118,8 @@ fn a_start_finishes_a_decision_and_never_applies_it_to_the_next_transaction() {
 
 #[test]
 fn records_of_a_forgotten_epoch_are_aborted() {
-    let (mut it, old) = (after(producers()[0], &["add", "commit+", "markers"]), ProducerInstance::new(7, 1));
+    let mut it = after(producers()[0], &["add", "commit+", "markers"]);
+    let old = ProducerInstance::new(7, 1);
     it.adopt([(PARTITION, old)], NOW);
     assert_eq!(it.markers(), [(PARTITION, Marker { producer: old, outcome: Outcome::Abort })]);
 }

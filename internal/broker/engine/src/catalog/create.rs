@@ -131,7 +131,8 @@ impl Catalog {
         request: &TopicRequest,
         claimed: &Claimed,
     ) -> Result<(u32, TopicSettings), CreateError> {
-        let (name, topics) = (&request.name, self.topics());
+        let name = &request.name;
+        let topics = self.topics();
         names::validate(name)?;
         match claimed.holder(&topics, name) {
             Some(other) if other == name => return Err(CreateError::Exists(name.clone())),

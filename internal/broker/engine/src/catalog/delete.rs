@@ -18,7 +18,8 @@ impl Catalog {
         ids: &[TopicId],
         requester: &Requester,
     ) -> (Vec<TopicOutcome<DeleteError>>, Vec<Arc<Topic>>) {
-        let (known, mut seen) = (self.topics(), HashSet::new());
+        let known = self.topics();
+        let mut seen = HashSet::new();
         let with_view =
             |topic: &Arc<Topic>| Vec::from_iter([topic].into_iter().chain(known.view_of(topic)).cloned());
         let doomed =

@@ -67,7 +67,8 @@ impl Catalog {
     }
 
     pub(super) fn report_topic_memory(&self) {
-        let (topics, (most, remedy)) = (self.topics(), self.topic_memory_limit());
+        let topics = self.topics();
+        let (most, remedy) = self.topic_memory_limit();
         let tiered = self.tiered_bytes.load(Relaxed);
         let case = (topics.held_bytes() + tiered > most / 10 * 9).then(|| {
             let segments = match tiered >> 20 {
@@ -85,7 +86,8 @@ impl Catalog {
     }
 
     fn check_with_excess(&self, more: usize, excess: usize) -> Result<(), String> {
-        let (needed, (most, remedy)) = (self.topics().held_bytes() + more, self.topic_memory_limit());
+        let needed = self.topics().held_bytes() + more;
+        let (most, remedy) = self.topic_memory_limit();
         if needed <= most.saturating_add(excess) {
             return Ok(());
         }

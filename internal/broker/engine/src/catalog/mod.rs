@@ -44,8 +44,8 @@ pub struct Catalog {
 
 impl Catalog {
     pub(crate) fn new(env: Arc<Env>) -> Self {
-        let (topics, topic_changes) =
-            (RwLock::new(Arc::new(Topics::new([], Vec::new()))), watch::Sender::new(0));
+        let topics = RwLock::new(Arc::new(Topics::new([], Vec::new())));
+        let topic_changes = watch::Sender::new(0);
         let (own_topics, host_limit, tiered_bytes) = Default::default();
         Self { env, topics, topic_changes, own_topics, host_limit, tiered_bytes }
     }

@@ -61,7 +61,8 @@ impl Catalog {
 
     /// Lets all views keep as much as their topics, before the broker gets these settings.
     pub(crate) async fn prepare_views(&self, new: &BrokerSettings) -> Result<bool, StateStoreError> {
-        let (topics, old) = (self.topics(), self.env.settings());
+        let topics = self.topics();
+        let old = self.env.settings();
         for topic in topics.all() {
             let Some(view) = topics.view_of(topic) else { continue };
             let next = view.given.following_defaults(&topic.given, topic.partitions.len(), [&old, new]);

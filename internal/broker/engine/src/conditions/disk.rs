@@ -34,7 +34,8 @@ pub(super) async fn measure(monitor: &Monitor) {
 }
 
 async fn ask(monitor: &Monitor) -> io::Result<DiskUse> {
-    let (turn, storage) = (monitor.disk_turn.clone().lock_owned().await, monitor.env.storage.clone());
+    let turn = monitor.disk_turn.clone().lock_owned().await;
+    let storage = monitor.env.storage.clone();
     let read = move || {
         let _turn = turn;
         Ok(DiskUse { dir: storage.data_dir()?, inodes: storage.inodes() })

@@ -91,13 +91,17 @@ impl Monitor {
     /// the user may learn a name.
     pub fn health(&self, sees: &dyn Fn(ResourceKind, &str) -> bool) -> Health {
         let dir = self.disk_use().and_then(|it| shell::command("", it.dir.path.to_str()?));
-        let (dir, now) = (dir.as_deref().unwrap_or(" DIR"), self.env.clock.monotonic());
-        let (mut conditions, mut failures) = (Vec::new(), BTreeMap::<String, Vec<&str>>::new());
+        let dir = dir.as_deref().unwrap_or(" DIR");
+        let now = self.env.clock.monotonic();
+        let mut conditions = Vec::new();
+        let mut failures = BTreeMap::<String, Vec<&str>>::new();
         for Condition { cause, cases: all, left_out, fingerprints, unknown } in self.env.conditions.all() {
-            let (mut cases, mut hidden) = (Vec::new(), Vec::new());
+            let mut cases = Vec::new();
+            let mut hidden = Vec::new();
             for open in all {
                 if open.case.names.iter().all(|name| is_visible(name, sees)) {
-                    let (command, age) = (CommandLine::of(cause, &open.case, dir), age(cause, &open, now));
+                    let command = CommandLine::of(cause, &open.case, dir);
+                    let age = age(cause, &open, now);
                     let size = open.case.size();
                     let Case { subject, detail, labels, names, .. } = open.case;
                     cases.push(ShownCase { subject, detail: detail + &age, command, labels, names, size });

@@ -40,7 +40,8 @@ fn memory(monitor: &Monitor) {
     // Other processes, and work that needs no admission, change the free memory too.
     monitor.env.headroom.measure();
     monitor.catalog.measure_tiered_memory();
-    let (settings, registry) = (monitor.env.settings(), monitor.registry.size());
+    let settings = monitor.env.settings();
+    let registry = monitor.registry.size();
     let groups = monitor.env.metrics.group_bytes.get().map_or(0, |it| it.load(Ordering::Relaxed));
     for (cause, is_short, bytes) in [
         (&GROUP_MEMORY, is_almost_full(groups, settings.memory.groups), groups),

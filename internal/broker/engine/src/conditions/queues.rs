@@ -42,7 +42,8 @@ pub(super) fn measure(monitor: &Monitor) {
     let failing =
         failing.map(|(group, partitions)| about(&group, &format_args!("failing partitions: {partitions}")));
     monitor.env.conditions.set(&QUEUE_FAILING, failing.collect());
-    let (settings, ownership) = (&monitor.env.live_settings, &monitor.env.ownership);
+    let settings = &monitor.env.live_settings;
+    let ownership = &monitor.env.ownership;
     let own = settings.groups_with_settings().into_iter().filter(|it| ownership.coordinates(it));
     let paused = own.filter(|it| settings.queue_settings(it).is_paused);
     monitor.env.conditions.set(&QUEUE_PAUSED, paused.map(|it| about(&it, &"it delivers nothing")).collect());
@@ -74,7 +75,8 @@ pub(super) async fn measure_letters(monitor: &Monitor) {
     let groups = monitor.delivery.groups_with_letter_topics();
     let counts = count_letters_of(&monitor.delivery, groups, Instant::now() + PATIENCE).await;
     let deadline = Instant::now() + PATIENCE;
-    let (conditions, now) = (&monitor.env.conditions, monitor.env.clock.wall());
+    let conditions = &monitor.env.conditions;
+    let now = monitor.env.clock.wall();
     let (mut new, mut old, mut is_unknown) = (Vec::new(), Vec::new(), false);
     let before = conditions.cases(QUEUE_DEAD_LETTERS.code);
     for (group, count) in &counts {
@@ -138,7 +140,8 @@ pub(super) async fn measure_waiting(monitor: &Monitor) {
 }
 
 fn little_space(monitor: &Monitor, waiting: &[Waiting]) -> Option<Case> {
-    let (bytes, settings) = (waiting.iter().map(|it| it.bytes).sum(), monitor.env.settings());
+    let bytes = waiting.iter().map(|it| it.bytes).sum();
+    let settings = monitor.env.settings();
     settings.queues.is_space_almost_full(bytes).then(|| {
         let words = format!("ottla config set --broker {} queue.waiting.bytes=SIZE", settings.node_id);
         Case::of_broker(&format_args!(
@@ -173,8 +176,9 @@ impl Monitor {
     /// The answer to `OperatorCall::Queues`, for the doctor of 0.3.
     pub(crate) async fn queue_health(&self, items_max: usize) -> Result<Value, StateStoreError> {
         let waiting_bytes: u64 = self.delivery.waiting().await?.iter().map(|it| it.bytes).sum();
-        let (stalled, memory, limits) =
-            (self.queues.stalled_groups(), self.queues.memory(), &self.env.settings().queues);
+        let stalled = self.queues.stalled_groups();
+        let memory = self.queues.memory();
+        let limits = &self.env.settings().queues;
         Ok(json!({
             "memory": {
                 "bytes": memory.used(),

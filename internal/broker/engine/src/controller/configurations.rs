@@ -32,7 +32,8 @@ pub(super) struct ConfigurationWatch {
 impl ConfigurationWatch {
     /// Makes the changes that are due, and warns if this broker's configuration has been overruled.
     pub(super) async fn check(&mut self, controller: &Arc<Controller>) {
-        let (own, view) = (&controller.env.live_settings, controller.env.ownership.view());
+        let own = &controller.env.live_settings;
+        let view = controller.env.ownership.view();
         let is_member = |node| view.nodes.iter().any(|it| it.id == node);
         let gone = self.gone(&own.configurations.read(), is_member, controller.env.clock.monotonic());
         if controller.env.ownership.is_in_touch() && controller.next_configuration(&gone).is_some() {
@@ -80,11 +81,14 @@ impl Controller {
 
     /// A broker whose stored configuration must change, with the new one.
     fn next_configuration(&self, gone: &[i32]) -> Option<(i32, StoredSettings)> {
-        let (ownership, configured) = (&self.env.ownership, &self.env.live_settings.configured);
+        let ownership = &self.env.ownership;
+        let configured = &self.env.live_settings.configured;
         if ownership.owns_all_shards() {
             return None;
         }
-        let (me, own, view) = (configured.node_id, configured.to_share(), ownership.view());
+        let me = configured.node_id;
+        let own = configured.to_share();
+        let view = ownership.view();
         let old = ownership.older_brokers(&view);
         let stored = self.env.live_settings.configurations.read();
         // This comes first, because the broker's new configuration may permit deletions.

@@ -42,7 +42,8 @@ impl Controller {
         if self.env.ownership.peers().versions().await?.topics == seen {
             return Ok(Vec::new());
         }
-        let (rows, known) = (self.env.storage.topics().changed_since(seen).await?, self.catalog.topics());
+        let rows = self.env.storage.topics().changed_since(seen).await?;
+        let known = self.catalog.topics();
         let live = rows.iter().filter(|row| row.state == TopicState::Live);
         Ok(live.filter_map(|row| known.named(&row.name).map(|it| it.id).filter(|id| *id != row.id)).collect())
     }
@@ -58,8 +59,8 @@ impl Controller {
 
     /// Catches up whenever another broker has made a change. It never returns.
     pub(crate) async fn keep_following(self: &Arc<Self>) {
-        let (mut watch, mut configurations) =
-            (ShardWatch::new(&self.env.ownership), ConfigurationWatch::default());
+        let mut watch = ShardWatch::new(&self.env.ownership);
+        let mut configurations = ConfigurationWatch::default();
         // This never ends outside a cluster.
         watch.changed().await;
         loop {
@@ -75,7 +76,8 @@ impl Controller {
     /// Reads the changes of other brokers. The caller must hold [`changing`](Self::changing).
     pub(crate) async fn follow(&self) -> Result<(), StateStoreError> {
         let cluster = self.env.ownership.peers();
-        let (current, seen) = (cluster.versions().await?, *self.env.ownership.followed.lock());
+        let current = cluster.versions().await?;
+        let seen = *self.env.ownership.followed.lock();
         let is_new_incarnation = current.incarnation != seen.incarnation;
         let mut has_disconnections = false;
         if is_new_incarnation || current.settings != seen.settings {

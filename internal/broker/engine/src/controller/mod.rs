@@ -76,7 +76,8 @@ impl Controller {
         C: Future<Output = T> + Send + 'static,
     {
         let lock = self.changing.clone().lock_owned().await;
-        let (this, change) = (self.clone(), change(self.clone()));
+        let this = self.clone();
+        let change = change(self.clone());
         tokio::spawn(async move {
             let _lock = lock;
             // The change builds on those of other brokers. If the store fails here, it fails for the change too.

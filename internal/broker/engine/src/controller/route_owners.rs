@@ -67,7 +67,8 @@ impl Controller {
     }
 
     async fn forget_unused_owners(&self) -> Result<(), StateStoreError> {
-        let (settings, now) = (&self.env.live_settings, self.env.clock.wall());
+        let settings = &self.env.live_settings;
+        let now = self.env.clock.wall();
         let is_named = |key: &RouteKey| {
             let named = match key.has_dead_letters {
                 true => settings.queue_settings(&key.source).dead_letters,

@@ -162,7 +162,8 @@ impl Controller {
                 created => drop(created?),
             }
         }
-        let (topic, mut own) = (find()?, self.catalog.own_topics.lock());
+        let topic = find()?;
+        let mut own = self.catalog.own_topics.lock();
         if !own.contains(&topic.id) {
             own.push(topic.id);
         }
@@ -204,7 +205,8 @@ pub async fn begin_deleting_topics(
     requester: Requester,
     ids: Vec<TopicId>,
 ) -> TopicBatch<DeleteError> {
-    let (len, requester) = (ids.len(), requester.beginning(&controller.env));
+    let len = ids.len();
+    let requester = requester.beginning(&controller.env);
     let task = controller.begin_change(async move |this| {
         // Another broker may just have protected a topic, so a failure to read its changes must stop the deletion.
         if let Err(error) = this.follow().await {

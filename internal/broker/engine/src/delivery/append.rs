@@ -104,7 +104,9 @@ impl Delivery {
         let busy = BTreeSet::from_iter(
             routes.iter().filter_map(|it| Some(Outgoing::of(&it.route)?.origin.to_row())),
         );
-        let (mut wait, mut due, mut outdated) = (SLEEP_MAX, Vec::new(), Vec::new());
+        let mut wait = SLEEP_MAX;
+        let mut due = Vec::new();
+        let mut outdated = Vec::new();
         for summary in &routes {
             if busy.contains(&summary.route.to_row()) {
                 continue;
@@ -238,7 +240,8 @@ impl Delivery {
         due: &mut Vec<DueRoute<'_>>,
         bytes_each: usize,
     ) -> Result<bool, StateStoreError> {
-        let (mut begun, mut bytes) = (Vec::new(), 0);
+        let mut begun = Vec::new();
+        let mut bytes = 0;
         while bytes < 2 * ROUND_BYTES
             && let Some(next) = due.pop()
         {
@@ -248,7 +251,9 @@ impl Delivery {
                 Err(error) => self.report(route, &error),
             }
         }
-        let (mut tickets, mut appended, mut has_changed) = (Vec::new(), Vec::new(), false);
+        let mut tickets = Vec::new();
+        let mut appended = Vec::new();
+        let mut has_changed = false;
         for (mut attempt, commit) in begun {
             match self.append_outgoing(appender, &mut attempt, commit).await {
                 Ok(Some(ticket)) => tickets.push((attempt, ticket)),

@@ -86,7 +86,8 @@ impl Delivery {
 
     /// The topics whose scheduled records or dead letters this broker cannot pass on because of their size, each with a description.
     pub(crate) fn oversized_records(&self) -> Vec<(Arc<str>, String)> {
-        let (now, topics) = (self.env.clock.monotonic(), self.catalog.topics());
+        let now = self.env.clock.monotonic();
+        let topics = self.catalog.topics();
         let reports = self.oversized.lock();
         let current = reports.iter().filter(|(topic, it)| it.until > now && topics.named(topic).is_some());
         current.map(|(topic, it)| (topic.clone(), it.text.clone())).collect()
@@ -94,7 +95,8 @@ impl Delivery {
 
     /// Reports a record for `lifetime`, unless the topic's report names a larger one. Each attempt renews the report.
     pub(super) fn note_oversized(&self, topic: &Arc<str>, bytes: usize, text: String, lifetime: Duration) {
-        let (now, mut reports) = (self.env.clock.monotonic(), self.oversized.lock());
+        let now = self.env.clock.monotonic();
+        let mut reports = self.oversized.lock();
         reports.retain(|_, it| it.until > now);
         if reports.get(topic).is_none_or(|known| known.bytes <= bytes) {
             reports.insert(topic.clone(), Oversized { bytes, text, until: now + lifetime });

@@ -13,7 +13,8 @@ pub(super) const STEP_BYTES: usize = 512 << 10;
 
 /// Asks for the records of one step.
 pub(super) fn step(offsets: Range<i64>, isolation: Isolation) -> PageRequest {
-    let (offsets, items_max) = (Offset(offsets.start)..Offset(offsets.end), PENDING_RECORDS_MAX);
+    let offsets = Offset(offsets.start)..Offset(offsets.end);
+    let items_max = PENDING_RECORDS_MAX;
     PageRequest { offsets, isolation, read_bytes: STEP_BYTES, bytes_max: STEP_BYTES, items_max }
 }
 

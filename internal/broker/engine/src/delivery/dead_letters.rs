@@ -33,7 +33,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 impl Delivery {
     /// Never returns.
     pub(super) async fn write_dead_letters(&self) {
-        let (mut paused, clock) = (BTreeMap::new(), &self.env.clock);
+        let mut paused = BTreeMap::new();
+        let clock = &self.env.clock;
         loop {
             if paused.is_empty() {
                 self.queues.wait_for_dead_records().await;
@@ -65,7 +66,8 @@ impl Delivery {
 
     /// Finds the dead records that a stop, another leader or a failed commit has left without letters. Never returns.
     pub(super) async fn resume_dead_records(&self) {
-        let (ownership, mut topics) = (&self.env.ownership, self.catalog.topic_changes());
+        let ownership = &self.env.ownership;
+        let mut topics = self.catalog.topic_changes();
         let mut shards = ShardWatch::new(ownership);
         loop {
             // If the store or the memory keeps failing, other conditions say so.
@@ -92,7 +94,8 @@ impl Delivery {
         let mut letters = None;
         // The group may have lost its topic since the records died.
         if dead.settings.rules.has_dead_letters {
-            let (topics, at) = (self.catalog.topics(), queue.key.partition);
+            let topics = self.catalog.topics();
+            let at = queue.key.partition;
             let destination = match (dead.settings.dead_letters.clone(), topics.with_id(at.topic)) {
                 (Some(topic), _) => Destination::DeadLetters { topic, partition: at.partition.0 },
                 (None, Some(jobs)) => {
@@ -153,11 +156,15 @@ impl Delivery {
     ) -> Result<Vec<PendingRecord>, ReadError> {
         let target = dead.settings.dead_letters.clone();
         let target = target.unwrap_or_else(|| self.default_topic(&queue.key.group).name);
-        let (copies_records, notes, dropped, dead) =
-            (dead.settings.copies_records, &dead.notes, &mut dead.dropped, &mut dead.offsets);
+        let copies_records = dead.settings.copies_records;
+        let notes = &dead.notes;
+        let dropped = &mut dead.dropped;
+        let dead = &mut dead.offsets;
         let timestamp = self.env.clock.wall();
         let empty = NewRecord { timestamp, key: None, value: None, headers: &[] };
-        let (mut found, mut decoded, mut remark) = (BTreeMap::new(), 0..0, String::new());
+        let mut found = BTreeMap::new();
+        let mut decoded = 0..0;
+        let mut remark = String::new();
         let topic = self.catalog.topics().with_id(queue.key.partition.topic).cloned();
         // A view has the records of its ordered topic.
         let name = topic.as_ref().and_then(|it| it.given.viewed_name()).unwrap_or(&queue.topic_name);
@@ -174,7 +181,9 @@ impl Delivery {
             || topic.is_some_and(|it| it.settings.compaction.is_some());
         'read: {
             let Some((&first, &last)) = dead.keys().next().zip(dead.keys().next_back()) else { break 'read };
-            let (source, wanted, notes) = (queue.clone(), dead.clone(), notes.clone());
+            let source = queue.clone();
+            let wanted = dead.clone();
+            let notes = notes.clone();
             let origins = origins.clone();
             let build = move |record: &Record<'_>| {
                 let (&offset, &death) = wanted.get_key_value(&record.offset.0)?;

@@ -67,7 +67,8 @@ impl Delivery {
 
     /// Without a topic, the name is the first free one, if there is any.
     pub fn default_topic(&self, group: &str) -> LetterTopic {
-        let (topics, label) = (self.catalog.topics(), label_of(group));
+        let topics = self.catalog.topics();
+        let label = label_of(group);
         let names = possible_names(&self.env.settings().queues.dead_letter_prefix, group);
         // The view of an ordered topic would show the letters to others.
         let is_own = |topic: &&Arc<Topic>| {
@@ -153,7 +154,8 @@ impl Delivery {
         {
             return Ok(false);
         }
-        let (mut numbers, mut moved) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut numbers = Vec::new();
+        let mut moved = BTreeMap::<_, Vec<_>>::new();
         for (number, letter) in letters {
             let sources = letter::sources(&letter.batch).ok_or(PrepareError::UnknownSource)?;
             let Some(own) = partition_of(topic, &sources).filter(|it| *it < topic.partitions.len()) else {
@@ -224,7 +226,8 @@ impl Delivery {
     }
 
     fn obstacle_to_creation(&self, name: &str) -> Obstacle {
-        let (topics, most) = (self.catalog.topics(), self.env.settings().queues.letter_topics_max);
+        let topics = self.catalog.topics();
+        let most = self.env.settings().queues.letter_topics_max;
         if !is_free(&topics, name) {
             Obstacle::ReadOnly("other topics have all names that the broker could choose".into())
         } else if topics.letter_topics() >= most {
@@ -287,7 +290,8 @@ fn possible_names(prefix: &str, group: &str) -> Vec<String> {
         Some([prefix, group].concat()).filter(|it| names::validate(it).is_ok() && !it.starts_with("__"));
     let allowed = |it: char| if it.is_ascii_alphanumeric() || ".-".contains(it) { it } else { '_' };
     let stem_len = names::NAME_LEN_MAX.saturating_sub(prefix.len() + 1 + SUFFIX_LEN);
-    let (stem, digest) = (String::from_iter(group.chars().map(allowed).take(stem_len)), digest_of(group));
+    let stem = String::from_iter(group.chars().map(allowed).take(stem_len));
+    let digest = digest_of(group);
     let others = (0..digest.len())
         .step_by(SUFFIX_LEN)
         .map(|at| format!("{prefix}{stem}-{}", &digest[at..at + SUFFIX_LEN]));
@@ -335,7 +339,8 @@ mod tests {
 
     #[test]
     fn every_group_has_valid_names_and_a_label_of_its_own() {
-        let (long, longest) = ("x".repeat(246), "ä".repeat(16_000));
+        let long = "x".repeat(246);
+        let longest = "ä".repeat(16_000);
         for group in ["a", "a b", "a%20b", " a,\0/ä ", "#1", &long, &longest] {
             let possible = possible_names("dlq.", group);
             assert_eq!(possible.len(), if group == "a" { 9 } else { 8 });

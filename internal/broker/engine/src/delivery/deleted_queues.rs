@@ -25,11 +25,13 @@ impl Delivery {
         queue: &str,
         keeps_letters: bool,
     ) -> Result<bool, StateStoreError> {
-        let (store, deadline) = (self.env.storage.groups(), Instant::now() + PATIENCE);
+        let store = self.env.storage.groups();
+        let deadline = Instant::now() + PATIENCE;
         loop {
             // This broker must not create the queue's default topic for letters that are being cancelled.
             let turn = self.appending.acquire().await;
-            let (mut changes, mut is_awaiting) = (Vec::new(), false);
+            let mut changes = Vec::new();
+            let mut is_awaiting = false;
             for summary in store.routes().await? {
                 let origin =
                     Outgoing::of(&summary.route).map_or_else(|| summary.route.clone(), |it| it.origin);

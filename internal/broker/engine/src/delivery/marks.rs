@@ -100,13 +100,16 @@ impl Mark {
 
     /// The metadata of each commit. A part does not depend on the others, so its loss only opens its own letters again.
     fn parts(&self) -> Vec<String> {
-        let (mut parts, mut text, mut end) = (Vec::new(), String::new(), 0);
+        let mut parts = Vec::new();
+        let mut text = String::new();
+        let mut end = 0;
         for range in &self.handled {
             if text.len() >= METADATA_BYTES_MAX {
                 parts.push(mem::take(&mut text));
             }
             if text.is_empty() {
-                (text, end) = (HANDLED.into(), 0);
+                text = HANDLED.into();
+                end = 0;
             }
             let _ = write!(text, " {} {}", range.start - end, range.end - range.start);
             end = range.end;
@@ -141,7 +144,8 @@ impl Delivery {
         let led = Vec::from_iter((0..topic.partitions.len()).filter(is_led));
         let keys = led.iter().map(|partition| topic.offset_key(*partition as i32)).collect();
         let store = self.env.storage.groups();
-        let (rows, mut marks) = (store.read_offsets(&group_of(group, 0), keys).await?, Vec::new());
+        let rows = store.read_offsets(&group_of(group, 0), keys).await?;
+        let mut marks = Vec::new();
         for partition in led {
             let key = topic.offset_key(partition as i32);
             let row = rows.binary_search_by_key(&key, |it| it.key).ok().map(|at| &rows[at]);
@@ -176,8 +180,10 @@ impl Delivery {
         mark: &mut Mark,
         others: Vec<QueueChange>,
     ) -> Result<(), StateStoreError> {
-        let (store, key) = (self.env.storage.groups(), topic.offset_key(mark.partition as i32));
-        let (offset, parts) = (Offset(mark.offsets.start), mark.parts());
+        let store = self.env.storage.groups();
+        let key = topic.offset_key(mark.partition as i32);
+        let offset = Offset(mark.offsets.start);
+        let parts = mark.parts();
         let commits = parts.iter().enumerate().map(|(part, metadata)| {
             let row = OffsetRow {
                 key,

@@ -54,7 +54,8 @@ impl OpenLetters {
 /// The open letters of all queues that keep them, in the partitions that this broker leads. The coordinator of a queue
 /// adds the letters that wait because their topic cannot take them. It returns by the deadline.
 pub async fn count_open_letters(delivery: &Delivery, deadline: Instant) -> BTreeMap<Arc<str>, OpenLetters> {
-    let (mut groups, mut stored) = (delivery.groups_with_letter_topics(), ShareGroups::default());
+    let mut groups = delivery.groups_with_letter_topics();
+    let mut stored = ShareGroups::default();
     // The count of a group that this misses is unknown.
     while let Ok(Ok(Some(group))) = timeout_at(deadline, stored.next(delivery.env.storage.groups())).await {
         groups.insert(group);
@@ -68,7 +69,8 @@ pub(crate) async fn count_letters_of(
     groups: BTreeSet<Arc<str>>,
     deadline: Instant,
 ) -> BTreeMap<Arc<str>, OpenLetters> {
-    let (mut counts, blocked) = (BTreeMap::new(), OnceCell::new());
+    let mut counts = BTreeMap::new();
+    let blocked = OnceCell::new();
     for group in groups {
         let Some(letters) = delivery.letter_topic(&group) else { continue };
         let mut count = match letters.topic {
@@ -153,7 +155,8 @@ impl Delivery {
         mark: &Mark,
     ) -> Result<(), ResendError> {
         while tally.next < mark.offsets.end {
-            let (group, open) = (group.clone(), mark.clone());
+            let group = group.clone();
+            let open = mark.clone();
             let time = move |it: &Record<'_>| {
                 Some(Letter::parse(it, &group).filter(|it| open.is_open(it.offset))?.time)
             };

@@ -73,7 +73,8 @@ impl Delivery {
         due: DueRoute<'a>,
         bytes: usize,
     ) -> Result<Option<(Attempt<'a>, Option<Commit>)>, AnyError> {
-        let (store, route) = (self.env.storage.groups(), due.route);
+        let store = self.env.storage.groups();
+        let route = due.route;
         if Outgoing::of(route).is_some() {
             let Some((number, stored)) = self.outgoing_batch(route).await? else { return Ok(None) };
             let header = BatchHeader::parse(&stored.batch)?;
@@ -98,13 +99,15 @@ impl Delivery {
             return Ok(None);
         };
         // An earlier reading of the clock could precede the due time of a record.
-        let (now, memory) = (self.env.clock.wall(), records.iter().map(|it| 2 * it.1.batch.len()).sum());
+        let now = self.env.clock.wall();
+        let memory = records.iter().map(|it| 2 * it.1.batch.len()).sum();
         let mut empty = self.producers.begin_batch(due.log().id()).await?;
         let job = move |_: &mut Worker| {
             Ok::<_, Infallible>(join(mem::replace(&mut empty, BatchBuilder::new()), &records, bytes_max, now))
         };
         let (batch, taken) = self.writer.workers.run(memory, job).await??;
-        let (header, records) = (BatchHeader::parse(&batch)?, taken.len() as u64);
+        let header = BatchHeader::parse(&batch)?;
+        let records = taken.len() as u64;
         let outgoing = Outgoing {
             origin: route.clone(),
             topic: due.topic.id,
@@ -183,7 +186,8 @@ impl Delivery {
         else {
             return Ok(());
         };
-        let (due, mut records) = (due.unwrap_or(TimestampMs(stored.due.0.saturating_sub(1))), Vec::new());
+        let due = due.unwrap_or(TimestampMs(stored.due.0.saturating_sub(1)));
+        let mut records = Vec::new();
         for record in RecordBatch::parse(stored.batch)?.records()? {
             records.push(PendingRecord {
                 due,
@@ -215,7 +219,8 @@ impl Delivery {
     /// Whether an earlier attempt has appended the batch. The log's memory of the producer outlasts retention and compaction, and the
     /// batch itself outlasts the expiry of the producer.
     async fn has_arrived(&self, Attempt { due, route, header, .. }: &Attempt<'_>) -> Result<bool, ReadError> {
-        let (log, header) = (due.log(), *header);
+        let log = due.log();
+        let header = *header;
         let producers = self.env.storage.producers(log).await;
         let end = log.bounds().high_watermark;
         if end.0 < 0 {

@@ -19,7 +19,8 @@ use crate::{RouteOwner, live_settings::RouteKey, route_sources::source_name};
 impl Delivery {
     /// Says which permission the owner lacks. The text names no other topic, because everyone who sees the target gets it.
     pub(super) fn denial(&self, route: &Route) -> Option<String> {
-        let (owner, target) = (self.owner_of(route)?, route.topic()?);
+        let owner = self.owner_of(route)?;
+        let target = route.topic()?;
         let may_read = match route.has_dead_letters() {
             true => !self.denied_copies.lock().contains_key(&route.to_row()),
             false => self.allows(&owner, Operation::Read, source_name(route)),
@@ -69,7 +70,8 @@ impl Delivery {
         records: &[(i64, PendingRecord)],
     ) -> Result<bool, StateStoreError> {
         let Some(owner) = self.owner_of(route).filter(|_| route.has_dead_letters()) else { return Ok(false) };
-        let (mut numbers, mut moved) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        let mut numbers = Vec::new();
+        let mut moved = BTreeMap::<_, Vec<_>>::new();
         for (number, letter) in records {
             if let Some(aside) = self.denied_source(&owner, letter).and_then(|it| self.aside(route, &it)) {
                 numbers.push(*number);
@@ -102,7 +104,8 @@ impl Delivery {
         if !self.controller.security.checks_permissions() {
             return Vec::new();
         }
-        let (settings, topics) = (&self.env.live_settings, self.catalog.topics());
+        let settings = &self.env.live_settings;
+        let topics = self.catalog.topics();
         let schedules = topics
             .all()
             .filter_map(|it| Some(RouteKey::of_schedule(&it.name, it.settings.schedule_target.as_ref()?)));

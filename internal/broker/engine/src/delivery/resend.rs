@@ -215,7 +215,8 @@ impl Delivery {
         from: LetterPlace,
         max: usize,
     ) -> Result<(Vec<(usize, Letter)>, Option<LetterPlace>), ResendError> {
-        let (mut letters, deadline) = (Vec::new(), Instant::now() + LIST_PATIENCE);
+        let mut letters = Vec::new();
+        let deadline = Instant::now() + LIST_PATIENCE;
         for mut mark in self.marks(group, topic).await?.into_iter().filter(|it| it.partition >= from.0) {
             if mark.partition == from.0 {
                 mark.advance(from.1.max(mark.offsets.start));
@@ -280,7 +281,8 @@ impl Delivery {
         items_max: usize,
         copy_time: Option<TimestampMs>,
     ) -> Result<Page<(Letter, Option<Bytes>)>, ResendError> {
-        let (group, open) = (group.to_owned(), mark.clone());
+        let group = group.to_owned();
+        let open = mark.clone();
         let parse = move |record: &Record<'_>| {
             let letter = Letter::parse(record, &group).filter(|it| open.is_open(it.offset))?;
             let copy = copy_time.filter(|_| letter.has_copy).map(|time| letter::copied_job(record, time));
@@ -303,7 +305,8 @@ impl Delivery {
     ) -> Result<Option<Bytes>, ResendError> {
         let Letter { source_partition: partition, source_offset: offset, time, .. } = *letter;
         let lacking = followed.reach(&self.env.ownership, &source.topic, &[partition], LEADER_PATIENCE).await;
-        let (log, now) = (&source.topic.partitions[partition], self.env.clock.wall());
+        let log = &source.topic.partitions[partition];
+        let now = self.env.clock.wall();
         let bounds = log.bounds();
         let (start, end) = (bounds.log_start.0, bounds.high_watermark.0);
         if !lacking.is_empty() || end < 0 {
@@ -434,8 +437,9 @@ impl Resend<'_> {
                 return Err(ResendError::Unconfirmed(self.unconfirmed.clone()));
             }
         }
-        let (source, mut followed, mut bytes) =
-            (retry_of(self.topic.partitions[mark.partition].id()), Followed::default(), 0);
+        let source = retry_of(self.topic.partitions[mark.partition].id());
+        let mut followed = Followed::default();
+        let mut bytes = 0;
         for (index, (letter, copy)) in page.items.into_iter().enumerate() {
             if index > 0 && (bytes > copies::STEP_BYTES || Instant::now() > deadline) {
                 return Ok(Step { end: letter.offset, ..step });
@@ -526,7 +530,8 @@ impl Resend<'_> {
 
     /// Waits until the routes of this request have at most this many bytes.
     async fn await_jobs(&self, bytes_max: u64) -> Result<(), ResendError> {
-        let (deadline, mut interval) = (Instant::now() + 2 * PATIENCE, POLL_INTERVALS.0);
+        let deadline = Instant::now() + 2 * PATIENCE;
+        let mut interval = POLL_INTERVALS.0;
         let is_own = |route: &Route| {
             self.routes.contains(&Outgoing::of(route).map_or_else(|| route.to_row(), |it| it.origin.to_row()))
         };

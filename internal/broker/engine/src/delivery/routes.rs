@@ -40,10 +40,12 @@ impl Delivery {
         let mut sums = BTreeMap::new();
         for mut summary in self.env.storage.groups().routes().await? {
             if let Some(outgoing) = Outgoing::of(&summary.route) {
-                (summary.route, summary.records) = (outgoing.origin, outgoing.records);
+                summary.route = outgoing.origin;
+                summary.records = outgoing.records;
             }
             let Some(topic) = self.target_name(&summary.route) else { continue };
-            let (has_dead_letters, first_due) = (summary.route.has_dead_letters(), summary.first_due);
+            let has_dead_letters = summary.route.has_dead_letters();
+            let first_due = summary.first_due;
             let sum = sums.entry((topic.clone(), has_dead_letters)).or_insert_with(|| Waiting {
                 topic,
                 has_dead_letters,
@@ -154,7 +156,8 @@ impl Delivery {
                     _ => None,
                 };
                 let partitioner = self.partitioner(&route.source, partition, &topic);
-                let (mut turn, mut chosen) = (records[0].0 as usize, Vec::new());
+                let mut turn = records[0].0 as usize;
+                let mut chosen = Vec::new();
                 for (_, pending) in records {
                     let batch = RecordBatch::parse(pending.batch.clone())?;
                     let key = batch.records()?.next().transpose()?.and_then(|it| it.key);

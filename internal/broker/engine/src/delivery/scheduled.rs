@@ -113,8 +113,10 @@ impl ScheduleCall {
 impl Delivery {
     /// The caller must check the call's [permission](ScheduleCall::operation).
     pub async fn answer_schedule_call(&self, call: &ScheduleCall) -> Result<Value, ScheduleError> {
-        let (source, key, after, limit) =
-            (&*call.topic, call.key()?, call.cursor()?, call.limit.unwrap_or(PAGE.0));
+        let source = &*call.topic;
+        let key = call.key()?;
+        let after = call.cursor()?;
+        let limit = call.limit.unwrap_or(PAGE.0);
         if !(1..=PAGE.1).contains(&limit) {
             return Err(ScheduleError::Invalid(format!("the limit must be from 1 to {}", PAGE.1)));
         }
@@ -181,7 +183,8 @@ impl Delivery {
 
     async fn list(&self, scan: &mut Scan, key: Option<&Bytes>, limit: usize) -> Result<Value, ScheduleError> {
         let _turn = turn(&self.waiting.listing).await?;
-        let (mut items, deadline) = (BTreeMap::<Cursor, Value>::new(), Instant::now() + PATIENCE);
+        let mut items = BTreeMap::<Cursor, Value>::new();
+        let deadline = Instant::now() + PATIENCE;
         let bytes = if key.is_some() { STEP_BYTES } else { SHORT_STEP_BYTES };
         // One item more than the limit shows that another page follows.
         let has_space = |items: &BTreeMap<Cursor, Value>, at: Cursor| {
@@ -218,7 +221,8 @@ impl Delivery {
         key: &Bytes,
         cancelled: &mut u64,
     ) -> Result<Option<Cursor>, ScheduleError> {
-        let (store, deadline) = (self.env.storage.groups(), Instant::now() + PATIENCE);
+        let store = self.env.storage.groups();
+        let deadline = Instant::now() + PATIENCE;
         while let Some(summary) = scan.route()
             && (Instant::now() < deadline || !scan.has_advanced())
         {

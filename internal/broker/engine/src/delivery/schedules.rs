@@ -58,8 +58,9 @@ impl Source {
 impl Delivery {
     /// Never returns.
     pub(super) async fn read_schedules(&self, watcher: &Watcher) {
-        let (mut topics, mut shards, mut positions) =
-            (self.catalog.topic_changes(), ShardWatch::new(&self.env.ownership), BTreeMap::new());
+        let mut topics = self.catalog.topic_changes();
+        let mut shards = ShardWatch::new(&self.env.ownership);
+        let mut positions = BTreeMap::new();
         loop {
             let sources = self.sources();
             positions.retain(|key, _| sources.binary_search_by_key(&key, |it| &it.0).is_ok());
@@ -124,7 +125,8 @@ impl Delivery {
 
     /// Stores copies of the next records. Returns the new position, or `None` if the schedule must pause.
     async fn step(&self, source: &Source, known: Option<Position>) -> Result<Option<Position>, QueueError> {
-        let (store, log) = (self.env.storage.groups(), source.log());
+        let store = self.env.storage.groups();
+        let log = source.log();
         let was_known = known.is_some();
         let Position { mut row, mut turn } = match known {
             Some(position) => position,
@@ -133,7 +135,8 @@ impl Delivery {
                 Position { turn: row.start.plus(source.partition.into()).0 as usize, row }
             }
         };
-        let (bounds, mut changes) = (log.bounds(), Vec::new());
+        let bounds = log.bounds();
+        let mut changes = Vec::new();
         if (0..row.start.0).contains(&bounds.high_watermark.0) {
             // A repair has cut the log. The records that come next must not count as copied.
             row.start = bounds.high_watermark;
@@ -170,7 +173,9 @@ impl Delivery {
         if self.waiting.is_full() {
             return Ok(None);
         }
-        let (env, name, partition) = (self.env.clone(), source.log().name(), source.partition);
+        let env = self.env.clone();
+        let name = source.log().name();
+        let partition = source.partition;
         let partitioner = self.partitioner(&source.topic.name, Some(partition), &source.target);
         let now = env.clock.wall();
         let copy = move |record: &Record<'_>| {

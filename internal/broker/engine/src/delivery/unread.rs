@@ -87,7 +87,8 @@ impl Delivery {
     }
 
     async fn unread(&self, topic: &Topic, key: Option<&Bytes>) -> Result<Unread, Incomplete> {
-        let (mut unread, all) = (Unread::default(), Vec::from_iter(0..topic.partitions.len()));
+        let mut unread = Unread::default();
+        let all = Vec::from_iter(0..topic.partitions.len());
         unread.leaderless = unread.followed.reach(&self.env.ownership, topic, &all, PATIENCE).await;
         for (partition, bounds) in topic.partitions.iter().map(|log| log.bounds()).enumerate() {
             if bounds.high_watermark.0 < 0 {

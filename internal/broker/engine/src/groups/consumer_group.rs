@@ -171,7 +171,8 @@ impl Consumers {
         if changes.is_empty() {
             return;
         }
-        let (mut members, mut group_changed) = (BTreeSet::new(), !step.is_stored);
+        let mut members = BTreeSet::new();
+        let mut group_changed = !step.is_stored;
         for change in changes {
             match change {
                 Change::Group | Change::AssignmentEpoch | Change::Pattern(_) => group_changed = true,
@@ -186,7 +187,8 @@ impl Consumers {
                 Change::GroupRemoved => {}
             }
         }
-        let (group, rows) = (&step.id, &mut step.outcome.changes);
+        let group = &step.id;
+        let rows = &mut step.outcome.changes;
         if group_changed {
             let now = step.context.parts.env.clock.wall();
             rows.push(GroupChange::PutGroup(consumer_row(group, &self.group, now)));
@@ -312,7 +314,8 @@ fn convert(
     step: &mut Step<'_>,
 ) -> Result<Accepted, GroupError> {
     step.grow(new_member_bytes(heartbeat), false)?;
-    let (settings, embedded) = (step.context.settings.consumer(&step.id), step.context.settings.embedded);
+    let settings = step.context.settings.consumer(&step.id);
+    let embedded = step.context.settings.embedded;
     let mut converted = if group.machine.state_name() == EMPTY {
         ConsumerGroup::new(settings)
     } else {

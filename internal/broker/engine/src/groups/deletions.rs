@@ -70,7 +70,9 @@ impl Deletion {
         let topics = self.groups.parts().catalog.topics();
         let names = Vec::from_iter(ids.iter().filter_map(|id| Some(&topics.with_id(*id)?.name)));
         if !names.is_empty() {
-            let (group, names, requester) = (quoted(&self.group), quoted(&names), &self.requester);
+            let group = quoted(&self.group);
+            let names = quoted(&names);
+            let requester = &self.requester;
             tracing::info!(
                 "deleted offsets of the group {group} in the topics {names}, because of {requester}"
             );

@@ -385,7 +385,8 @@ struct ShareMemberDocument {
 }
 
 pub(super) fn share_row(id: &Arc<str>, epoch: GroupEpoch, empty_since: Option<TimestampMs>) -> GroupRow {
-    let (kind, state) = (GroupKind::Share, write(FIRST_VERSION, ShareDocument {}));
+    let kind = GroupKind::Share;
+    let state = write(FIRST_VERSION, ShareDocument {});
     GroupRow { id: id.clone(), kind, epoch: epoch.0, protocol_type: kind.name().into(), state, empty_since }
 }
 
@@ -409,7 +410,8 @@ pub(super) fn read_share_members(
     let ShareDocument {} = read(&group.row.state).map_err(unreadable)?;
     let member = |row: &MemberRow| {
         let ShareMemberDocument { rack, topics } = read(&row.state).map_err(unreadable)?;
-        let (client_id, client_host) = (row.client_id.as_str().into(), row.client_host.as_str().into());
+        let client_id = row.client_id.as_str().into();
+        let client_host = row.client_host.as_str().into();
         Ok((row.member_id.clone().into(), MemberProfile { rack, client_id, client_host, topics }))
     };
     group.members.iter().map(member).collect()
@@ -420,7 +422,8 @@ pub(super) fn streams_row(
     group: &streams::StreamsGroup,
     empty_since: Option<TimestampMs>,
 ) -> GroupRow {
-    let (kind, state) = (GroupKind::Streams, write(VERSION, group.row()));
+    let kind = GroupKind::Streams;
+    let state = write(VERSION, group.row());
     GroupRow {
         id: id.clone(),
         kind,

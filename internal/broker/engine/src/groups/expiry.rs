@@ -67,7 +67,8 @@ pub(super) async fn sweep(groups: &Groups) -> Result<(), GroupError> {
     let settings = groups.parts().env.settings();
     let now = groups.parts().env.time.now_for_age(settings.offsets_retention);
     let retention_ms = i64::try_from(settings.offsets_retention.as_millis()).unwrap_or(i64::MAX);
-    let (expiry, has_retention) = (Expiry { now, retention_ms }, settings.expires_offsets());
+    let expiry = Expiry { now, retention_ms };
+    let has_retention = settings.expires_offsets();
     let mut sweep = Sweep { groups, expiry, has_retention, stopped: StoppedGroups::default() };
     sweep.expire_of_memberless().await?;
     sweep.expire_of_unsubscribed().await?;
@@ -93,7 +94,8 @@ pub(super) async fn delete_offsets_of_gone_topics(parts: &Arc<GroupParts>) -> Re
 
 impl Sweep<'_> {
     async fn expire_of_memberless(&mut self) -> Result<(), GroupError> {
-        let (groups, mut after) = (self.groups, None::<Arc<str>>);
+        let groups = self.groups;
+        let mut after = None::<Arc<str>>;
         loop {
             let found =
                 groups.store().groups_with_expired_offsets(self.expiry, after.as_deref(), PAGE).await?;
@@ -116,7 +118,8 @@ impl Sweep<'_> {
         for group in
             self.groups.in_memory().await?.iter().filter(|it| it.state != EMPTY && self.may_expire(&it.id))
         {
-            let (reading, topics) = (self.read(&group.id).await?, self.groups.parts().catalog.topics());
+            let reading = self.read(&group.id).await?;
+            let topics = self.groups.parts().catalog.topics();
             let mut expirable = Vec::new();
             for rows in reading.offsets.chunk_by(|one, other| one.key.topic == other.key.topic) {
                 if let Some(topic) = topics.with_id(rows[0].key.topic)
@@ -138,7 +141,8 @@ impl Sweep<'_> {
 
     /// Brings the interests of all groups up to date, and deletes the groups that have neither members, nor offsets, nor interests.
     async fn tidy_groups(&mut self) -> Result<(), GroupError> {
-        let (groups, mut last) = (self.groups, None::<Arc<str>>);
+        let groups = self.groups;
+        let mut last = None::<Arc<str>>;
         loop {
             let page = groups.store().list_groups(last.as_deref(), PAGE).await?;
             let Some(end) = page.last() else { return Ok(()) };
@@ -225,7 +229,8 @@ impl Sweep<'_> {
             .positions_in(topic)
             .map(|(index, offset)| (topic.offset_key(index), offset))
             .collect();
-        let (env, Reading { offsets, has_had_members, .. }) = (&self.groups.parts().env, reading);
+        let env = &self.groups.parts().env;
+        let Reading { offsets, has_had_members, .. } = reading;
         losses::has_unread(env, topic, offsets, positions, *has_had_members).await
     }
 
@@ -233,8 +238,10 @@ impl Sweep<'_> {
     /// and all others only in groups without members.
     async fn expire(&self, reading: Reading, which: Expirable) -> Result<(), GroupError> {
         let Reading { id, mut offsets, has_had_members, .. } = reading;
-        let (groups, topics) = (self.groups, self.groups.parts().catalog.topics());
-        let (is_stopped, mut deleted) = (which == Expirable::OfMemberless, HashSet::new());
+        let groups = self.groups;
+        let topics = self.groups.parts().catalog.topics();
+        let is_stopped = which == Expirable::OfMemberless;
+        let mut deleted = HashSet::new();
         let result = delete_expired(groups, &id, which, self.expiry, &mut deleted).await;
         let expired = Vec::from_iter(offsets.extract_if(.., |row| deleted.contains(&row.key)));
         let is_whole = |topic| has_had_members && offsets.iter().all(|row| row.key.topic != topic);
@@ -256,7 +263,8 @@ pub(super) async fn add_missing_interests(
     groups: &Groups,
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<(), GroupError> {
-    let (store, mut last) = (groups.store(), None::<Arc<str>>);
+    let store = groups.store();
+    let mut last = None::<Arc<str>>;
     loop {
         let page = store.list_groups(last.as_deref(), PAGE).await?;
         let Some(end) = page.last() else { return Ok(()) };
@@ -297,7 +305,8 @@ impl Group {
         if self.is_share_group() {
             return;
         }
-        let (topics, now) = (step.context.parts.catalog.topics(), step.context.parts.env.clock.wall().0);
+        let topics = step.context.parts.catalog.topics();
+        let now = step.context.parts.env.clock.wall().0;
         self.note_stored_commits(offsets, &topics);
         self.follow_subscription(step);
         let is_empty = offsets.is_empty() && !self.has_members();
@@ -322,8 +331,8 @@ async fn delete_expired(
             let which = match which {
                 Expirable::OfMemberless if !group.has_members() => Expirable::OfMemberless,
                 Expirable::OfTopics(topics) if group.has_members() => {
-                    let (subscription, view) =
-                        (group.machine.subscription(&step.context.settings), step.topics());
+                    let subscription = group.machine.subscription(&step.context.settings);
+                    let view = step.topics();
                     let is_free =
                         |id: &TopicId| view.name(*id).is_some_and(|name| !subscription.may_have(&name));
                     let free: Vec<_> = topics.into_iter().filter(is_free).collect();
@@ -348,7 +357,8 @@ async fn delete_expired(
 
 /// Deletes a share group that has no settings and no position in any topic, and that has been empty for the retention of offsets.
 async fn forget_unused_share_group(groups: &Groups, id: &str, expiry: Expiry) -> Result<(), GroupError> {
-    let (store, settings) = (groups.store(), &groups.parts().env.live_settings);
+    let store = groups.store();
+    let settings = &groups.parts().env.live_settings;
     if settings.group_settings(id) != Default::default() {
         return Ok(());
     }

@@ -175,13 +175,16 @@ impl Group {
         let row_bytes = self.row.as_ref().map_or(0, |it| it.state.len());
         let bytes = ENTRY_BYTES + self.id.len() + self.machine.held_bytes() + row_bytes + self.interest_bytes;
         share.change(self.counted_bytes, bytes);
-        (self.counted_bytes, self.uncounted_steps) = (bytes, 0);
+        self.counted_bytes = bytes;
+        self.uncounted_steps = 0;
     }
 
     pub(super) fn count_interests(&mut self, share: &mut Share) {
-        let (before, now) = (self.interest_bytes, self.interests.held_bytes());
+        let before = self.interest_bytes;
+        let now = self.interests.held_bytes();
         share.change(before, now);
-        (self.counted_bytes, self.interest_bytes) = (self.counted_bytes - before + now, now);
+        self.counted_bytes = self.counted_bytes - before + now;
+        self.interest_bytes = now;
     }
 
     /// Refuses the group's waiting requests, and frees its memory.

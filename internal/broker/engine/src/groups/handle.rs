@@ -189,9 +189,12 @@ impl Groups {
 
     /// Returns a handle that keeps the owner running, and one for the owner's own work that does not.
     pub(super) fn pair(table: &Arc<Table>, context: &StepContext) -> [Self; 2] {
-        let (resolver, embedded) = (Resolver::new(), context.settings.embedded);
+        let resolver = Resolver::new();
+        let embedded = context.settings.embedded;
         [true, false].map(|stops_owner| {
-            let (table, resolver, reserved_bytes) = (table.clone(), resolver.clone(), context.share.gauge());
+            let table = table.clone();
+            let resolver = resolver.clone();
+            let reserved_bytes = context.share.gauge();
             Self(Arc::new(Handle { table, resolver, embedded, reserved_bytes, stops_owner }))
         })
     }

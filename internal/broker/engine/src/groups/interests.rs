@@ -38,7 +38,8 @@ pub(crate) async fn is_visible(
 impl Group {
     /// Takes over the deleted topics that release 0.6 has noted for the group.
     pub(super) fn adopt_noted_readers(&mut self, parts: &GroupParts) {
-        let (pages, now) = (parts.env.notebook.pages(), parts.env.clock.wall().0);
+        let pages = parts.env.notebook.pages();
+        let now = parts.env.clock.wall().0;
         for reader in pages.readers.iter().filter(|it| *it.group == *self.id && !it.is_forgotten(now)) {
             self.interests.note_missing(&reader.topic, Some(TopicId(reader.topic_id)), reader.at);
         }
@@ -63,8 +64,8 @@ impl Group {
             return false;
         }
         // A pattern may not have matched the new topic yet.
-        let (subscription, has_patterns) =
-            (self.machine.subscription(&step.context.settings), !self.machine.patterns().is_empty());
+        let subscription = self.machine.subscription(&step.context.settings);
+        let has_patterns = !self.machine.patterns().is_empty();
         let Some(name) = recreated.iter().find(|it| has_patterns || subscription.may_have(it)) else {
             return false;
         };
@@ -85,7 +86,8 @@ impl Group {
     pub(super) fn follow_subscription(&mut self, step: &Step<'_>) {
         let parts = &step.context.parts;
         let Subscription::Topics(names) = self.machine.subscription(&step.context.settings) else { return };
-        let (topics, now) = (parts.catalog.topics(), parts.env.clock.wall().0);
+        let topics = parts.catalog.topics();
+        let now = parts.env.clock.wall().0;
         if !names.is_empty()
             && let Some((fetcher, newest_log)) =
                 parts.env.consumer_watch.patterns.take(&self.id, parts.env.clock.monotonic())
@@ -134,7 +136,8 @@ impl Group {
         if put.is_some() && !step.outcome.keeps_interests {
             self.follow_subscription(step);
         }
-        let (is_changed, changes) = (self.interests.take_change(), &mut step.outcome.changes);
+        let is_changed = self.interests.take_change();
+        let changes = &mut step.outcome.changes;
         if let Some(GroupChange::PutGroup(row)) = put.map(|at| &mut changes[at]) {
             self.row = Some(row.clone());
             *row = with_interests(row.clone(), &self.interests);

@@ -50,7 +50,8 @@ pub(super) fn are_of_consumer(group: &str, are_of_member: bool, offsets: &[Offse
 impl Group {
     /// Begins an interest in the topics of a commit. A negative offset ends the position in its partition.
     fn note_commit(&mut self, offsets: &[OffsetRow], step: &mut Step<'_>) {
-        let (topics, now) = (step.context.parts.catalog.topics(), step.context.parts.env.clock.wall().0);
+        let topics = step.context.parts.catalog.topics();
+        let now = step.context.parts.env.clock.wall().0;
         for rows in offsets.chunk_by(|one, other| one.key.topic == other.key.topic) {
             let Some(topic) = topics.with_id(rows[0].key.topic) else { continue };
             if rows.iter().any(|it| it.offset.0 >= 0) && Self::has_room(step, INTEREST_BYTES) {
@@ -161,7 +162,8 @@ impl Groups {
                 let commit = waiting.take_if(|it| !has_interests || group.interests.knows(&it.offsets))?;
                 Some(commit.check(group, parts).map(|()| commit.begin(group, parts)))
             });
-            let (at_once, waiting) = (at_once.ok().flatten(), waiting);
+            let at_once = at_once.ok().flatten();
+            let waiting = waiting;
             let Some(commit) = waiting else { return at_once.unwrap_or(Err(GroupError::Stopping)) };
             let in_step = self.run(group, move |group, step| {
                 let is_news = has_interests && !group.interests.knows(&commit.offsets);
@@ -228,7 +230,8 @@ impl Groups {
             return Err(GroupError::Moved);
         }
         // The broker may catch up meanwhile, so it reads its topics afterwards.
-        let (replaced, known) = (parts.controller.replaced_topics().await?, parts.catalog.topics());
+        let replaced = parts.controller.replaced_topics().await?;
+        let known = parts.catalog.topics();
         let is_stale =
             items.iter().map(topic).any(|id| replaced.contains(&id) || known.with_id(id).is_none());
         if is_stale { Err(GroupError::TopicReplaced) } else { Ok(()) }
@@ -258,7 +261,8 @@ impl Groups {
             {
                 return Err(classic::Refusal::NonEmptyGroup.into());
             }
-            let (subscription, topics) = (group.machine.subscription(&step.context.settings), step.topics());
+            let subscription = group.machine.subscription(&step.context.settings);
+            let topics = step.topics();
             let is_free =
                 |key: &OffsetKey| topics.name(key.topic).is_none_or(|name| !subscription.may_have(&name));
             let deleted: Vec<bool> = keys.iter().map(is_free).collect();

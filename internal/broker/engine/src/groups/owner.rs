@@ -199,7 +199,8 @@ impl Owner {
     /// Starts to load the groups with members in gained shards, so that their timeouts run.
     fn adopt_gained(&self, shards: &mut ShardWatch) {
         let Some(is_gained) = shards.gained(&self.groups.parts().env.ownership) else { return };
-        let (groups, is_gained) = (self.groups.clone(), Arc::new(is_gained));
+        let groups = self.groups.clone();
+        let is_gained = Arc::new(is_gained);
         let is_wanted = is_gained.clone();
         self.scheduler.context.start(adopt_stopped(groups.clone(), move |id| is_wanted(id)));
         self.scheduler.context.start(async move {

@@ -26,7 +26,8 @@ impl GroupParts {
     /// Keeps the records to which a group was reset. Call this when the positions are stored, and before the reset is confirmed.
     pub(super) async fn hold_records(&self, positions: Vec<(OffsetKey, Offset)>) {
         if !positions.is_empty() {
-            let (env, topics) = (&self.env, self.catalog.topics());
+            let env = &self.env;
+            let topics = self.catalog.topics();
             env.reader_holds
                 .hold_everywhere(&env.ownership, &topics, env.settings().node_id, positions)
                 .await;

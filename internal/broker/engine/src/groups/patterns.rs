@@ -79,7 +79,8 @@ impl Resolver {
         let text: Arc<str> = text.into();
         let refused = |reason: Arc<str>| Pattern::Refused { text: text.clone(), reason };
         let Ok(_turn) = self.turn.acquire().await else { return refused("the broker is stopping".into()) };
-        let (parts, asked) = (parts.clone(), (text.clone(), subscriber));
+        let parts = parts.clone();
+        let asked = (text.clone(), subscriber);
         match spawn_blocking(move || names(&asked, &parts)).await {
             Ok(Ok(topics)) => Pattern::Resolved { text, topics },
             Ok(Err(reason)) => refused(reason),

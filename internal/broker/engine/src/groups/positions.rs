@@ -64,7 +64,8 @@ impl Partition {
 
 impl Plan {
     fn add(&mut self, partition: Partition, start: Start) {
-        let (key, bounds) = (partition.topic.offset_key(partition.index), partition.log().bounds());
+        let key = partition.topic.offset_key(partition.index);
+        let bounds = partition.log().bounds();
         let first_record = bounds.log_start.max(Offset::ZERO);
         let watch = |offset: Offset, is_position| WatchedPartition {
             topic: key.topic.0,
@@ -151,7 +152,8 @@ impl Groups {
         group: &str,
     ) -> Result<Vec<(Arc<Topic>, Vec<(i32, Offset)>)>, GroupError> {
         self.run_short(group, |group, parts| {
-            let (topics, interests) = (parts.catalog.topics(), &group.interests);
+            let topics = parts.catalog.topics();
+            let interests = &group.interests;
             let names = interests.names().filter(|_| interests.has_committed());
             let known = names.filter_map(|it| topics.named(it)).filter(|it| !it.is_internal);
             Ok(known.map(|it| (it.clone(), interests.positions_in(it).collect())).collect())
@@ -171,7 +173,8 @@ impl Groups {
         if !self.run_short(group, move |group, _| Ok(group.machine.has_client(consumer.fetcher))).await? {
             return Ok(Vec::new());
         }
-        let (env, topics) = (&self.parts().env, self.parts().catalog.topics());
+        let env = &self.parts().env;
+        let topics = self.parts().catalog.topics();
         let log = |key: &OffsetKey| topics.with_id(key.topic)?.partition(key.partition.0);
         let _followed = follow(env, commits.iter().filter_map(|it| log(&it.0)).collect()).await;
         let raise = |(key, offset): &(OffsetKey, Offset)| {
@@ -184,7 +187,8 @@ impl Groups {
     pub async fn announce_creator(&self, consumer: Consumer, newest_log: LogId) {
         let env = &self.parts().env;
         env.consumer_watch.creators.add(consumer.fetcher, newest_log, env.clock.monotonic());
-        let (view, body) = (env.ownership.view(), call(CREATOR_CALL, &(consumer.fetcher, newest_log.0)));
+        let view = env.ownership.view();
+        let body = call(CREATOR_CALL, &(consumer.fetcher, newest_log.0));
         let others = view.nodes.iter().filter(|it| it.id != env.settings().node_id);
         let ask = |node| env.ownership.peers().ask(node, PeerService::Engine, body.clone(), CALL_PATIENCE);
         join_all(Vec::from_iter(others.map(|it| ask(it.id)))).await;
@@ -213,7 +217,8 @@ impl Groups {
             let epoch =
                 group.row.as_ref().map(|it| it.epoch).filter(|_| group.machine.has_client(consumer.fetcher));
             let member = epoch.map(|epoch| Assignee { connection: consumer.connection, epoch });
-            let (topics, has_committed) = (parts.catalog.topics(), group.interests.has_committed());
+            let topics = parts.catalog.topics();
+            let has_committed = group.interests.has_committed();
             let partition = |key: &OffsetKey| {
                 let index = key.partition.0;
                 let topic = topics
@@ -243,8 +248,10 @@ impl Groups {
     /// Lets all brokers watch where a member begins, because it may not fetch from the leaders. Returns whether they all do.
     async fn watch_starts(&self, group: &str, consumer: Consumer, partitions: &[WatchedPartition]) -> bool {
         let env = &self.parts().env;
-        let (view, own_id, mut calls, mut is_watched) =
-            (env.ownership.view(), env.settings().node_id, Vec::new(), true);
+        let view = env.ownership.view();
+        let own_id = env.settings().node_id;
+        let mut calls = Vec::new();
+        let mut is_watched = true;
         for partitions in partitions.chunks(CALL_ITEMS_MAX) {
             let request = WatchRequest {
                 group: group.into(),
@@ -307,7 +314,8 @@ impl Group {
         if !Self::has_room(step, news.len() * POSITION_BYTES) {
             return;
         }
-        let (topics, now) = (step.context.parts.catalog.topics(), step.context.parts.env.clock.wall().0);
+        let topics = step.context.parts.catalog.topics();
+        let now = step.context.parts.env.clock.wall().0;
         for news in news {
             match news {
                 News::MissingTopic(name) => self.interests.note_missing(&name, None, now),
@@ -334,7 +342,8 @@ impl Group {
 /// Whether a member has had the position, and records after it, for longer than a group without commits keeps it.
 async fn has_old_records(log: &Arc<dyn Log>, start: Start, now: i64) -> bool {
     let Start::Position { offset, assigned_at } = start else { return false };
-    let (is_old, bounds) = (|time: i64| time < now - UNCOMMITTED_MS_MAX, log.bounds());
+    let is_old = |time: i64| time < now - UNCOMMITTED_MS_MAX;
+    let bounds = log.bounds();
     is_old(assigned_at)
         && matches!(
             first_unread(log, offset.max(bounds.log_start)..bounds.last_stable).await,

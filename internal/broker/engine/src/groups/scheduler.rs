@@ -70,14 +70,16 @@ impl Scheduler {
         }
         let Some(mut group) = entry.group.take() else {
             entry.is_busy = true;
-            let (parts, id) = (self.table.parts.clone(), id.clone());
+            let parts = self.table.parts.clone();
+            let id = id.clone();
             return self.context.start(async move {
                 let stored = parts.env.storage.groups().load_group(&id).await;
                 Event::Loaded(id, stored)
             });
         };
         // Work that arrives from now on waits for the next visit, so that one group cannot starve the others.
-        let (mut queue, topic_change) = (mem::take(&mut entry.queue), entry.topic_change.take());
+        let mut queue = mem::take(&mut entry.queue);
+        let topic_change = entry.topic_change.take();
         drop(shard);
 
         let mut is_busy = topic_change.is_some_and(|resolved| {
@@ -99,7 +101,9 @@ impl Scheduler {
         let mut shard = self.table.lock(id);
         let Some(entry) = shard.get_mut(id) else { return };
         queue.append(&mut entry.queue);
-        (entry.group, entry.queue, entry.is_busy) = (Some(group), queue, is_busy);
+        entry.group = Some(group);
+        entry.queue = queue;
+        entry.is_busy = is_busy;
         if is_evictable(entry) && !mem::replace(&mut entry.is_listed_as_memberless, true) {
             self.memberless.push_back(id.clone());
         }
@@ -111,7 +115,8 @@ impl Scheduler {
 
     /// Runs one step. Starts to store its changes, or replies at once if it has none. Returns whether it has changes.
     fn step(&mut self, group: &mut Group, run: impl FnOnce(&mut Group, &mut Step<'_>)) -> bool {
-        let (mut step, members) = (group.begin_step(&mut self.context), group.machine.member_count());
+        let mut step = group.begin_step(&mut self.context);
+        let members = group.machine.member_count();
         run(group, &mut step);
         group.finish_step(&mut step, members);
         let Outcome { earlier_write, changes, replies, .. } = step.outcome;
@@ -119,7 +124,8 @@ impl Scheduler {
             replies.into_iter().for_each(|reply| reply(Ok(())));
             return false;
         }
-        let (id, write) = (group.id.clone(), self.table.parts.env.storage.groups().change_groups(changes));
+        let id = group.id.clone();
+        let write = self.table.parts.env.storage.groups().change_groups(changes);
         self.writes.push(Box::pin(async move {
             let written = async {
                 if let Some(earlier) = earlier_write {
@@ -153,7 +159,8 @@ impl Scheduler {
                     if group.must_follow(&self.table.parts.catalog.topics()) {
                         entry.topic_change.get_or_insert_default();
                     }
-                    (entry.group, entry.is_busy) = (Some(group), false);
+                    entry.group = Some(group);
+                    entry.is_busy = false;
                 }
                 self.visit(id);
             }
@@ -249,7 +256,8 @@ impl Scheduler {
         let mut group = restore(id.clone(), stored.as_ref(), &self.context.settings, self.context.now())?;
         if let Some(stored) = stored.filter(|_| !group.is_share_group()) {
             let (row, interests) = split_interests(&stored.row)?;
-            (group.row, group.interests) = (Some(row).filter(|it| !is_bare(it)), interests);
+            group.row = Some(row).filter(|it| !is_bare(it));
+            group.interests = interests;
         }
         group.newest_log = self.table.parts.catalog.topics().newest_log();
         group.adopt_noted_readers(&self.table.parts);

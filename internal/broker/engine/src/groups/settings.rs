@@ -76,7 +76,8 @@ impl GroupSettings {
 
     /// Sets the lowest generation or epoch that a group may begin.
     pub(super) fn with_lowest_epoch(mut self, epoch: i32) -> Self {
-        (Arc::make_mut(&mut self.classic).generation_min, self.consumer.epoch_min) = (epoch, epoch);
+        Arc::make_mut(&mut self.classic).generation_min = epoch;
+        self.consumer.epoch_min = epoch;
         self
     }
 

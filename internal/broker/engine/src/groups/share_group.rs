@@ -55,10 +55,11 @@ impl Groups {
     ) -> Result<(), GroupError> {
         let positions = starts.clone();
         self.change_share_offsets(group, true, move |step| {
-            let (parts, topics) = (&step.context.parts, step.context.parts.catalog.topics());
+            let parts = &step.context.parts;
+            let topics = step.context.parts.catalog.topics();
             let reset = |(partition, start): (OffsetKey, Offset)| {
-                let (topic, key) =
-                    (topics.with_id(partition.topic)?, ShareKey { group: step.id.clone(), partition });
+                let topic = topics.with_id(partition.topic)?;
+                let key = ShareKey { group: step.id.clone(), partition };
                 parts.env.reader_holds.hold(topic, partition.partition.0, start);
                 let bounds = topic.partition(partition.partition.0)?.bounds();
                 // The records that are already gone must not count as deleted jobs.
@@ -156,7 +157,8 @@ pub(super) fn restore(
 fn record(shares: &mut ShareGroup, changed: Changed, step: &mut Step<'_>) {
     shares.take_new_topics().into_iter().for_each(|topic| start_at_beginning(topic, step));
     let empty_since = (shares.member_count() == 0).then(|| step.context.parts.env.clock.wall());
-    let (group, rows) = (&step.id, &mut step.outcome.changes);
+    let group = &step.id;
+    let rows = &mut step.outcome.changes;
     rows.extend(changed.epoch.then(|| GroupChange::PutGroup(share_row(group, shares.epoch(), empty_since))));
     rows.extend(changed.members.iter().map(|id| match shares.profile(id) {
         Some(profile) => {

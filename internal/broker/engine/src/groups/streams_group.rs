@@ -111,7 +111,9 @@ fn reserve(step: &mut Step<'_>, bytes: usize) -> bool {
 
 /// Adds the changed rows to the step.
 fn record(streams: &mut StreamsGroup, step: &mut Step<'_>) {
-    let (changed, group, rows) = (streams.take_changed(), &step.id, &mut step.outcome.changes);
+    let changed = streams.take_changed();
+    let group = &step.id;
+    let rows = &mut step.outcome.changes;
     if changed.group {
         let empty_since = streams.members().is_empty().then(|| step.context.parts.env.clock.wall());
         rows.push(GroupChange::PutGroup(streams_row(group, streams, empty_since)));

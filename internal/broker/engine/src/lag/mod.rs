@@ -81,7 +81,8 @@ pub async fn measure(
     };
     let mut overviews = BTreeMap::new();
     for GroupListing { id, kind, protocol_type, has_members } in foreign {
-        let (kind, members) = (kind.unwrap_or(GroupKind::Classic), has_members.into());
+        let kind = kind.unwrap_or(GroupKind::Classic);
+        let members = has_members.into();
         let state = if has_members { UNKNOWN_STATE } else { "Empty" };
         overviews.insert(id.clone(), (GroupOverview { id, kind, protocol_type, state, members }, false));
     }
@@ -138,7 +139,9 @@ async fn first_stored(
     broker: &Broker,
     mut bytes_left: usize,
 ) -> Result<(Vec<GroupListing>, bool), GroupError> {
-    let (store, mut first, mut last) = (broker.storage().groups(), Vec::new(), None::<Arc<str>>);
+    let store = broker.storage().groups();
+    let mut first = Vec::new();
+    let mut last = None::<Arc<str>>;
     loop {
         let page = store.list_groups(last.as_deref(), GROUP_PAGE).await?;
         let Some(end) = page.last() else { return Ok((first, false)) };

@@ -76,7 +76,9 @@ impl Position {
         let log = topic.partition(partition)?;
         let bounds =
             Some(log.bounds()).filter(|it| it.high_watermark.0 >= 0 && broker.ownership().leads(log));
-        let (topic, partition, is_led) = (topic.name.clone(), partition as usize, bounds.is_some());
+        let topic = topic.name.clone();
+        let partition = partition as usize;
+        let is_led = bounds.is_some();
         let mut position = Self {
             topic,
             partition,
@@ -154,7 +156,8 @@ pub async fn positions(
             .filter_map(|it| Position::of_queue(broker, it))
             .collect());
     }
-    let (mut positions, mut from) = (Vec::new(), None);
+    let mut positions = Vec::new();
+    let mut from = None;
     loop {
         let page = broker.storage().groups().read_offset_page(group, from, PAGE).await?;
         let topics = broker.topics();
@@ -172,7 +175,8 @@ pub async fn oldest_ms<'a>(
     positions: impl Iterator<Item = &'a Position>,
     deadline: Instant,
 ) -> Option<i64> {
-    let (topics, now) = (broker.topics(), broker.clock().wall());
+    let topics = broker.topics();
+    let now = broker.clock().wall();
     let age = async |position: &Position| {
         let log = position.log(&topics).filter(|_| position.is_led && Instant::now() < deadline)?;
         let time = timeout_at(deadline, first_unread_time(log, position.offset)).await.ok()??;

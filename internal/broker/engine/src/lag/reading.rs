@@ -46,7 +46,8 @@ impl Reading {
 
     /// Adds the partitions without a commit, with the offset -1.
     pub fn complete(self, broker: &Broker, positions: &mut Vec<Position>) {
-        let (topics, mut open) = (broker.topics(), self.assigned);
+        let topics = broker.topics();
+        let mut open = self.assigned;
         for committed in positions.chunk_by(|one, other| one.topic == other.topic) {
             let name = &committed[0].topic;
             if topics.named(name).is_some_and(|it| it.partitions.len() == committed.len()) {

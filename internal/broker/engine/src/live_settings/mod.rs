@@ -58,9 +58,12 @@ impl LiveSettings {
         storage: &dyn Storage,
         configured: BrokerSettings,
     ) -> Result<Self, StateStoreError> {
-        let (mut broker, mut configurations) = (configured.clone(), Configurations::new());
-        let (mut groups, mut client_metrics) = (BTreeMap::new(), BTreeMap::new());
-        let (mut route_owners, mut ignored) = (BTreeMap::new(), Vec::new());
+        let mut broker = configured.clone();
+        let mut configurations = Configurations::new();
+        let mut groups = BTreeMap::new();
+        let mut client_metrics = BTreeMap::new();
+        let mut route_owners = BTreeMap::new();
+        let mut ignored = Vec::new();
         let all = storage.settings().load_settings().await?;
         let note = all.get(&note_owner(RecentUsers::DISCONNECTED)).and_then(|it| it.get(NOTE_SETTING));
         let disconnections = RecentUsers::read(note.map(String::as_str));

@@ -58,7 +58,8 @@ impl RouteOwner {
 impl RouteKey {
     /// `None` if the records are cancelled.
     pub(crate) fn of(route: &Route) -> Option<Self> {
-        let (target, source) = (route.topic()?.clone(), source_name(route).into());
+        let target = route.topic()?.clone();
+        let source = source_name(route).into();
         Some(Self { has_dead_letters: route.has_dead_letters(), target, source })
     }
 

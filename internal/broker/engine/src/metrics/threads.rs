@@ -37,8 +37,8 @@ impl NetworkThreads {
 impl ThreadTimes {
     /// The part of the time since `earlier` in which the threads had no work, from 0 to 1.
     pub fn idle_share_since(self, earlier: Self) -> f64 {
-        let (busy, total) =
-            (self.busy.saturating_sub(earlier.busy), self.total.saturating_sub(earlier.total));
+        let busy = self.busy.saturating_sub(earlier.busy);
+        let total = self.total.saturating_sub(earlier.total);
         if total.is_zero() { 1.0 } else { total.saturating_sub(busy).div_duration_f64(total) }
     }
 }

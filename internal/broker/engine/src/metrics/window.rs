@@ -23,7 +23,8 @@ pub struct ProduceWindow {
 impl ProduceWindow {
     /// Counts a request whose largest batch has this length.
     pub fn begin(&self, batch_bytes: usize) {
-        let (unanswered, score) = (self.unanswered.fetch_add(1, Relaxed) + 1, self.score.load(Relaxed));
+        let unanswered = self.unanswered.fetch_add(1, Relaxed) + 1;
+        let score = self.score.load(Relaxed);
         let score = match unanswered {
             WINDOW if DEFAULT_BATCH_BYTES.contains(&batch_bytes) => (score + FULL_SCORE).min(SCORE_MAX),
             ..=WINDOW => score.saturating_sub(1),

@@ -71,7 +71,8 @@ impl Notebook {
         if changes.is_empty() && *version == Some(current) {
             return Ok(());
         }
-        let (mut stored, mut saved) = (Pages::default(), None::<String>);
+        let mut stored = Pages::default();
+        let mut saved = None::<String>;
         loop {
             let mut unreadable = None;
             let change = |text: Option<&str>| {

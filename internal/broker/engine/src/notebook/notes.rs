@@ -21,7 +21,8 @@ impl Notes {
         name: &str,
         mut change: impl FnMut(Option<&str>) -> Option<String>,
     ) -> Result<(), StateStoreError> {
-        let (store, owner) = (self.storage.settings(), note_owner(name));
+        let store = self.storage.settings();
+        let owner = note_owner(name);
         for attempt in 1..=ATTEMPTS_MAX {
             let seen = self.ownership.peers().versions().await?.settings;
             let stored =

@@ -22,7 +22,8 @@ pub async fn note_offline_deletion(
     doomed: &[&TopicRow],
     now: TimestampMs,
 ) -> Result<(), StateStoreError> {
-    let (owner, at) = (note_owner(NOTE), now.0);
+    let owner = note_owner(NOTE);
+    let at = now.0;
     let stored = settings.load_settings().await?.remove(&owner).and_then(|mut it| it.remove(NOTE_SETTING));
     // The next start keeps and reports an unreadable note.
     let Ok(mut pages) = Pages::read(stored.as_deref()) else { return Ok(()) };

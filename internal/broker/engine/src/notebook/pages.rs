@@ -267,8 +267,8 @@ impl Pages {
             }
             Some(earlier) if earlier.is_news(loss.at) => {
                 loss.records = loss.records.saturating_add(earlier.records);
-                (loss.reported_records, loss.is_partial) =
-                    (loss.records, loss.is_partial || earlier.is_partial);
+                loss.reported_records = loss.records;
+                loss.is_partial = loss.is_partial || earlier.is_partial;
             }
             _ => {}
         }

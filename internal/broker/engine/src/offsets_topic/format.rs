@@ -56,7 +56,8 @@ pub(super) fn group_key(group: &str) -> Vec<u8> {
 
 /// `group` is `None` for a group that has only offsets.
 pub(super) fn group_value(group: Option<&StoredGroup>, mut metadata: GroupMetadata) -> Vec<u8> {
-    let (row, members) = (group.map(|it| &it.row), group.map_or(&[][..], |it| &it.members));
+    let row = group.map(|it| &it.row);
+    let members = group.map_or(&[][..], |it| &it.members);
     let version = if members.iter().any(|member| member.instance_id.is_some()) { 3 } else { 1 };
     let mut out = versioned(version);
     put_text(&mut out, row.map_or("", |row| &row.protocol_type));

@@ -74,7 +74,8 @@ impl OffsetsLog {
         epoch: LeaderEpoch,
         work: impl FnOnce(&mut Published, Extent) -> Result<T, FileError> + Send + 'static,
     ) -> Result<T, ReadError> {
-        let (log, mut slot) = (self.clone(), self.published.clone().lock_owned().await);
+        let log = self.clone();
+        let mut slot = self.published.clone().lock_owned().await;
         let extent = Some(*self.extent()?).filter(|it| it.epoch == epoch).ok_or(ReadError::Moved)?;
         let run = move || {
             let published = match &mut *slot {
@@ -104,11 +105,13 @@ impl OffsetsLog {
 
     async fn build(self: Arc<Self>, request: ReadRequest) -> Result<Read, ReadError> {
         let extent = *self.extent()?;
-        let (offset, bounds) = (request.offset, extent.bounds());
+        let offset = request.offset;
+        let bounds = extent.bounds();
         if !(Offset::ZERO..=bounds.high_watermark).contains(&offset) {
             return Err(ReadError::OutOfRange { offset, bounds });
         }
-        let (end, space) = (request.end.min(extent.readable), request.max_bytes.min(READ_BYTES_MAX));
+        let end = request.end.min(extent.readable);
+        let space = request.max_bytes.min(READ_BYTES_MAX);
         let (bytes, selection) = self
             .with_records(extent.epoch, move |it, _| it.batches(offset..end, space, request.at_least_one))
             .await?;
@@ -125,7 +128,8 @@ impl OffsetsLog {
     ) -> Result<Bytes, ReadError> {
         let gone = || ReadError::Failed("compaction has removed the records".into());
         let selection = origin.source.and_then(|it| it.downcast::<Selection>().ok()).ok_or_else(gone)?;
-        let (epoch, offsets) = (self.extent()?.epoch, selection.offsets.clone());
+        let epoch = self.extent()?.epoch;
+        let offsets = selection.offsets.clone();
         let (bytes, again) =
             self.with_records(epoch, |it, _| it.batches(offsets, READ_BYTES_MAX, true)).await?;
         if again != *selection || skip >= bytes.len() {
@@ -154,7 +158,8 @@ impl Log for OffsetsLog {
     }
 
     fn bounds(&self) -> LogBounds {
-        let (none, leader_epoch) = (Offset(-1), LeaderEpoch::NONE);
+        let none = Offset(-1);
+        let leader_epoch = LeaderEpoch::NONE;
         let moved = LogBounds { log_start: none, high_watermark: none, last_stable: none, leader_epoch };
         self.extent().map_or(moved, |it| it.bounds())
     }

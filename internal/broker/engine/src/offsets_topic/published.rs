@@ -109,12 +109,14 @@ impl Published {
     pub fn delete_unseen(&mut self, mut after: Vec<u8>) -> Result<Option<Vec<u8>>> {
         const NEXT: &str = "SELECT key FROM records WHERE key > ?1 AND expires IS NULL AND position NOT IN seen ORDER BY key LIMIT 1";
         self.transaction(|this| {
-            let (mut records, mut bytes) = (0, 0);
+            let mut records = 0;
+            let mut bytes = 0;
             while records < STEP_RECORDS && bytes < STEP_BYTES {
                 let Some((key,)) = this.first(NEXT, [&after])? else { return Ok(None) };
                 after = key;
                 this.append(&after, None)?;
-                (records, bytes) = (records + 1, bytes + after.len());
+                records += 1;
+                bytes += after.len();
             }
             Ok(Some(after))
         })
@@ -155,10 +157,14 @@ impl Published {
             "SELECT position, time, key, value FROM records WHERE position >= ?1 AND position < ?2 ORDER BY position",
         )?;
         let mut rows = select.query([offsets.start.0, offsets.end.0])?;
-        let (mut bytes, mut records, mut needed) = (Vec::new(), 0, 0);
-        let (mut batch, mut next) = (None::<BatchBuilder>, offsets.start);
+        let mut bytes = Vec::new();
+        let mut records = 0;
+        let mut needed = 0;
+        let mut batch = None::<BatchBuilder>;
+        let mut next = offsets.start;
         while let Some(row) = rows.next()? {
-            let (offset, timestamp) = (Offset(row.get(0)?), TimestampMs(row.get(1)?));
+            let offset = Offset(row.get(0)?);
+            let timestamp = TimestampMs(row.get(1)?);
             let (key, value) = (row.get_ref(2)?.as_blob()?, row.get_ref(3)?.as_blob_or_null()?);
             needed += FRAMING_BYTES + key.len() + value.map_or(0, <[u8]>::len);
             if needed > space && (records > 0 || !at_least_one) {
@@ -171,7 +177,8 @@ impl Published {
             batch
                 .get_or_insert_with(|| BatchBuilder::new().base_offset(offset).leader_epoch(self.epoch))
                 .push(&NewRecord { timestamp, key: Some(key), value, headers: &[] })?;
-            (records, next) = (records + 1, Offset(offset.0 + 1));
+            records += 1;
+            next = Offset(offset.0 + 1);
         }
         if let Some(last) = batch {
             bytes.extend_from_slice(&last.build()?);
@@ -204,7 +211,8 @@ impl Published {
     }
 
     fn append(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<Offset> {
-        let (offset, now) = (self.offsets.end, self.now.0);
+        let offset = self.offsets.end;
+        let now = self.now.0;
         self.execute(
             "UPDATE records SET expires = ?2 WHERE key = ?1 AND expires IS NULL",
             params![key, now + REPLACED_KEPT_MS],
@@ -298,7 +306,8 @@ mod tests {
 
     #[test]
     fn a_full_disk_only_delays_changes() {
-        let ((mut log, _), large) = (create("full"), "x".repeat(100_000));
+        let (mut log, _) = create("full");
+        let large = "x".repeat(100_000);
         scan(&mut log, 0, &[("a", "1")]).unwrap();
         for (pages, expected) in [(10, &[0][..]), (1000, &[0, 1, 2])] {
             log.sql.execute_batch(&format!("PRAGMA max_page_count = {pages}")).unwrap();

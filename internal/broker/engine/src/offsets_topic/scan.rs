@@ -51,7 +51,8 @@ impl Scan<'_> {
     async fn compare_all(mut self) -> Result<(), ScanError> {
         // Offsets of unknown topics count as deleted.
         self.topic.controller.catch_up().await?;
-        let (log, now) = (&self.topic.log, self.topic.env.clock.wall());
+        let log = &self.topic.log;
+        let now = self.topic.env.clock.wall();
         log.with_records(self.epoch, move |it, _| it.begin_scan(now)).await?;
         let mut last: Option<Arc<str>> = None;
         loop {

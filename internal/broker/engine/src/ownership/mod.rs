@@ -136,7 +136,8 @@ impl Ownership {
         &self,
         brokers: impl Iterator<Item = (i32, Option<&'a str>)>,
     ) -> Option<(BTreeMap<String, Vec<i32>>, usize)> {
-        let (mut by_zone, settings) = (BTreeMap::<String, Vec<i32>>::new(), self.settings.broker());
+        let mut by_zone = BTreeMap::<String, Vec<i32>>::new();
+        let settings = self.settings.broker();
         let cluster = self.has_followers().then(|| self.peers())?;
         for (node, zone) in brokers {
             if node != settings.node_id && !cluster.answers_calls(node) {
@@ -173,7 +174,8 @@ impl Ownership {
 
     /// Whether clients take this broker for the leader of shards that it does not serve yet.
     pub fn is_loading(&self) -> bool {
-        let (view, me) = (self.view(), Some(self.settings.broker().node_id));
+        let view = self.view();
+        let me = Some(self.settings.broker().node_id);
         Shard::all().any(|shard| view.leader(shard).node == me && self.epoch(shard).is_none())
     }
 
@@ -261,7 +263,9 @@ impl Ownership {
 
     /// Waits until the other brokers have caught up, but does not wait long.
     pub(crate) async fn let_others_catch_up(&self) {
-        let (cluster, view, own) = (self.peers(), self.view(), self.settings.broker().node_id);
+        let cluster = self.peers();
+        let view = self.view();
+        let own = self.settings.broker().node_id;
         let ask =
             |node: &Node| cluster.ask(node.id, PeerService::Engine, CATCH_UP.into(), OTHER_BROKERS_WAIT_MAX);
         let calls = Vec::from_iter(view.nodes.iter().filter(|node| node.id != own).map(ask));
@@ -270,7 +274,9 @@ impl Ownership {
 
     /// Another broker that does not confirm in time that it knows this call.
     pub(crate) async fn broker_that_lacks(&self, call: &'static str) -> Option<i32> {
-        let (cluster, view, own) = (self.peers(), self.view(), self.settings.broker().node_id);
+        let cluster = self.peers();
+        let view = self.view();
+        let own = self.settings.broker().node_id;
         let others = Vec::from_iter(view.nodes.iter().map(|node| node.id).filter(|id| *id != own));
         let ask = |node: &i32| cluster.ask(*node, PeerService::Engine, call.into(), OTHER_BROKERS_WAIT_MAX);
         let answers = join_all(Vec::from_iter(others.iter().map(ask))).await;

@@ -51,8 +51,9 @@ mod tests {
 
     #[test]
     fn the_first_creation_of_a_member_counts_until_it_has_had_time_to_join() {
-        let (creators, member, at) =
-            (Creators::default(), Fetcher::new("kafkajs", "::1"), Duration::from_secs);
+        let creators = Creators::default();
+        let member = Fetcher::new("kafkajs", "::1");
+        let at = Duration::from_secs;
         creators.add(Fetcher::new("other", "::1"), LogId(3), at(0));
         creators.add_for_peer(&serde_json::to_vec(&(member, 7)).unwrap(), at(0));
         creators.add(member, LogId(8), at(1));

@@ -154,7 +154,8 @@ impl Interests {
     /// Notes that a member has got the first record of a younger partition.
     pub(crate) fn begin(&mut self, topic: &Topic, now: i64) {
         if let Some(interest) = interest_in(&mut self.topics, topic) {
-            (interest.begun_partitions, interest.assigned_at) = (topic.partitions.len(), now);
+            interest.begun_partitions = topic.partitions.len();
+            interest.assigned_at = now;
             self.is_changed = true;
         }
     }
@@ -176,7 +177,8 @@ impl Interests {
             && let Some(interest) = interest_in(&mut self.topics, topic)
         {
             interest.positions.insert(partition, offset.0);
-            (interest.assigned_at, self.is_changed) = (now, true);
+            interest.assigned_at = now;
+            self.is_changed = true;
         }
     }
 
@@ -218,7 +220,9 @@ impl Interests {
                 self.began_at = now;
             }
             self.topics.entry(topic.name.clone()).or_insert_with(|| Interest::in_existing(topic));
-            (self.has_committed, self.empty_since, self.is_changed) = (true, None, true);
+            self.has_committed = true;
+            self.empty_since = None;
+            self.is_changed = true;
         }
     }
 
@@ -234,7 +238,8 @@ impl Interests {
     pub(crate) fn note_missing(&mut self, name: &str, deleted: Option<TopicId>, now: i64) {
         if let Some(interest) = self.topics.get_mut(name) {
             if interest.idle_since.is_some_and(|it| now.saturating_sub(it) >= RENEWAL_MS) {
-                (interest.idle_since, self.is_changed) = (Some(now), true);
+                interest.idle_since = Some(now);
+                self.is_changed = true;
             }
         } else if self.topics.len() < IDLE_MAX {
             let interest =
@@ -285,13 +290,15 @@ impl Interests {
                     topic => Interest { id: topic.map(|it| it.id.0), ..Interest::default() },
                 };
                 self.topics.insert(name.clone(), interest);
-                (self.began_at, self.is_changed) = (self.began_at.or(Some(now)), true);
+                self.began_at = self.began_at.or(Some(now));
+                self.is_changed = true;
             }
         }
         if !subscribed.is_empty() {
             self.note_empty(false, now);
         }
-        let (has_committed, is_changed) = (self.has_committed, &mut self.is_changed);
+        let has_committed = self.has_committed;
+        let is_changed = &mut self.is_changed;
         self.topics.retain(|name, interest| {
             let topic = topics.named(name);
             let is_needed = subscribed.contains(name) || (has_committed && topic.is_some());

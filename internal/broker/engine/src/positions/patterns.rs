@@ -46,7 +46,8 @@ impl Patterns {
         let waits = &mut *self.waits.lock();
         if now >= waits.purged_at + PURGE_INTERVAL {
             waits.all.retain(|_, it| now < it.until);
-            (waits.bytes, waits.purged_at) = (waits.all.keys().map(|it| WAIT_BYTES + it.len()).sum(), now);
+            waits.bytes = waits.all.keys().map(|it| WAIT_BYTES + it.len()).sum();
+            waits.purged_at = now;
         }
         let wait = Wait { fetcher, newest_log, until: now + WAIT_TIME };
         match waits.all.get_mut(group) {

@@ -85,7 +85,8 @@ impl Resets {
             // Only the leader knows the end.
             let end = Some(log.bounds().high_watermark).filter(|it| it.0 >= 0).unwrap_or(Offset(i64::MAX));
             let (known_end, at) = deleted.entry(log.name()).or_insert((end, now));
-            (*known_end, *at) = (end.max(*known_end), now);
+            *known_end = end.max(*known_end);
+            *at = now;
         }
         let mut age_max = DELETED_TIME;
         while deleted.len() > self.len_max {
@@ -151,7 +152,8 @@ impl Resets {
                 .is_some_and(|(end, at)| offset <= *end && now < *at + DELETED_TIME)
         };
         let is_reset = offset.0 >= 0 && (offset < log.bounds().log_start || is_of_deleted_topic());
-        let (mut open, key) = (self.open.lock(), (log.id(), consumer.fetcher, consumer.connection));
+        let mut open = self.open.lock();
+        let key = (log.id(), consumer.fetcher, consumer.connection);
         open.all.remove(&key);
         open.purge(now);
         if is_reset && open.all.len() < self.len_max {

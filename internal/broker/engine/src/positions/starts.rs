@@ -265,13 +265,10 @@ mod tests {
 
     /// Returns the groups that have got the position 100.
     fn run(events: &[Event]) -> Vec<String> {
-        let (watch, fetcher) = (ConsumerWatch::new(1 << 20), Fetcher::new("rdkafka", "/10.0.0.1"));
-        let (mut now, on) = (Duration::from_secs(5), |connection| Consumer {
-            fetcher,
-            connection,
-            repeats_resets: false,
-            seeks_position: false,
-        });
+        let watch = ConsumerWatch::new(1 << 20);
+        let fetcher = Fetcher::new("rdkafka", "/10.0.0.1");
+        let mut now = Duration::from_secs(5);
+        let on = |connection| Consumer { fetcher, connection, repeats_resets: false, seeks_position: false };
         let begin = |group: &str, offset, is_position, now| {
             let partitions =
                 vec![WatchedPartition { topic: [1; 16], partition: 0, log: 7, offset, is_position }];
@@ -297,10 +294,8 @@ mod tests {
                 Wait(seconds) => now += Duration::from_secs(seconds),
             }
         }
-        let (batch, began) = (
-            watch.outbox.take().now_or_never().unwrap_or_default(),
-            News::Began { topic: [1; 16], partition: 0, offset: 100 },
-        );
+        let batch = watch.outbox.take().now_or_never().unwrap_or_default();
+        let began = News::Began { topic: [1; 16], partition: 0, offset: 100 };
         assert!(batch.values().all(|news| *news == [began.clone()]), "{batch:?}");
         batch.keys().map(ToString::to_string).collect()
     }

@@ -53,7 +53,8 @@ pub async fn deletion_plan(
             topics.push(letters.clone());
         }
     }
-    let (readers, mut parts) = (lag::measure(broker, groups, None).await.map_err(unavailable)?, Vec::new());
+    let readers = lag::measure(broker, groups, None).await.map_err(unavailable)?;
+    let mut parts = Vec::new();
     for topic in topics {
         require(Operation::Describe, ResourceKind::Topic, &topic.name)?;
         let is_own = *topic.name == *queue || letters.iter().any(|it| it.id == topic.id);
@@ -179,7 +180,9 @@ async fn settle(broker: &Broker, queue: &str, keeps_letters: bool) -> Result<(),
 
 /// Why something other than the queue needs a topic, if it does.
 fn other_use(broker: &Broker, readers: &Measured, queue: &str, topic: &Topic) -> Option<&'static str> {
-    let (topics, settings, name) = (broker.topics(), broker.live_settings(), Some(&topic.name));
+    let topics = broker.topics();
+    let settings = broker.live_settings();
+    let name = Some(&topic.name);
     let mut others = readers
         .groups
         .iter()

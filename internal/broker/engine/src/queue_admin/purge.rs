@@ -71,7 +71,8 @@ pub async fn purge(
     bounds: Option<&[JobBound]>,
     check: Check<'_>,
 ) -> Result<Purged, QueueAdminError> {
-    let (requester, name) = (requester.beginning(broker.env()), quoted(&queue));
+    let requester = requester.beginning(broker.env());
+    let name = quoted(&queue);
     let outcome = skip_jobs(broker, queue, bounds, check).await;
     match &outcome {
         Ok(Purged { jobs, purged_partitions: partitions @ 1.., .. }) => {
@@ -114,7 +115,8 @@ async fn skip_jobs(
     let waiting = progress.iter().filter_map(|it| {
         Some(((it.topic.id, it.partition), u64::try_from(it.lag? - it.in_flight?).unwrap_or(0)))
     });
-    let (waiting, group) = (BTreeMap::from_iter(waiting), &Arc::from(queue));
+    let waiting = BTreeMap::from_iter(waiting);
+    let group = &Arc::from(queue);
     let purge_one = async |topic: &Topic, partition: i32, end: i64| -> Result<u64, QueueError> {
         let offsets = broker.queues().open(group, topic, partition, &Arc::default())?.purge(end).await?;
         // The offsets of markers and aborted records are no jobs.

@@ -28,7 +28,8 @@ pub(super) async fn visit_positions(
     topics: &Topics,
     visit: &mut Visitor<'_>,
 ) -> Result<(), StateStoreError> {
-    let (store, mut by_group) = (env.storage.groups(), BTreeMap::<&str, Vec<&Topic>>::new());
+    let store = env.storage.groups();
+    let mut by_group = BTreeMap::<&str, Vec<&Topic>>::new();
     for topic in topics.all() {
         for group in awaited_groups(&topic.given) {
             by_group.entry(group).or_default().push(topic);
@@ -72,7 +73,8 @@ impl Queues {
 
     /// One case for each topic that keeps expired records for a group without a position.
     async fn find_missing_groups(&self) -> Result<Vec<Case>, QueueError> {
-        let (env, topics) = (&self.context.env, self.context.catalog.topics());
+        let env = &self.context.env;
+        let topics = self.context.catalog.topics();
         let mut missing = BTreeMap::<_, BTreeMap<usize, Arc<str>>>::new();
         visit_positions(env, &topics, &mut |group, topic, positions| {
             let group = Arc::<str>::from(group);
@@ -102,7 +104,8 @@ impl Queues {
 
 /// Whether retention or compaction would be due if they did not wait.
 async fn has_expired_records(env: &Env, topic: &Topic, log: &Arc<dyn Log>) -> Result<bool, ReadError> {
-    let (settings, bounds) = (&topic.settings, log.bounds());
+    let settings = &topic.settings;
+    let bounds = log.bounds();
     if bounds.log_start >= bounds.high_watermark {
         return Ok(false);
     }

@@ -29,7 +29,9 @@ pub struct Cut {
 impl Cut {
     /// `None` if a cut would save too little. `headers` are those of the whole read.
     pub(super) fn plan(headers: &[BatchHeader], acquired: &[Acquired]) -> Option<Self> {
-        let (mut batches, mut position, mut needed_bytes) = (Vec::new(), 0, 0);
+        let mut batches = Vec::new();
+        let mut position = 0;
+        let mut needed_bytes = 0;
         for header in headers {
             let offsets = header.base_offset.0..header.next_offset().0;
             let count = count_in(acquired, &offsets);
@@ -64,7 +66,8 @@ impl Cut {
             let records = header.record_count.max(0) as usize;
             let work_bytes = 2 * header.length + records;
             worker.take(work_bytes)?;
-            let (mut stored, mut kept) = (vec![0; header.length], Vec::with_capacity(records));
+            let mut stored = vec![0; header.length];
+            let mut kept = Vec::with_capacity(records);
             if ReadPiece::copy(&read.pieces, *position, &mut stored).is_err() {
                 return Ok(None);
             }

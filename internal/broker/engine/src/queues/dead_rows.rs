@@ -18,7 +18,8 @@ impl Queues {
         if store.shared_topics().await?.is_empty() {
             return Ok(true);
         }
-        let (mut groups, mut is_complete) = (ShareGroups::default(), true);
+        let mut groups = ShareGroups::default();
+        let mut is_complete = true;
         while let Some(group) = groups.next(store).await? {
             for row in store.shares(&group, None).await? {
                 is_complete &= self.open_if_dead(&row).await.is_ok();
@@ -29,7 +30,8 @@ impl Queues {
 
     /// The table keeps the queue until its letters are stored.
     async fn open_if_dead(&self, row: &ShareRow) -> Result<(), QueueError> {
-        let (env, at) = (&self.context.env, row.key.partition);
+        let env = &self.context.env;
+        let at = row.key.partition;
         let Some(topic) = self.context.catalog.topics().with_id(at.topic).cloned() else { return Ok(()) };
         if topic.partition(at.partition.0).is_some_and(|log| env.ownership.leads(log))
             && share_rows::decode(row, &*env.clock).is_some_and(|it| it.has_dead_records())

@@ -63,9 +63,11 @@ impl EmptyOffsets {
         isolation: Isolation,
     ) -> i64 {
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(group);
-        let (key, bounds) = ((log.id(), hash, isolation == Isolation::Committed), log.bounds());
+        let key = (log.id(), hash, isolation == Isolation::Committed);
+        let bounds = log.bounds();
         let (start, end) = (unfetched.start, unfetched.end.min(isolation.end(bounds).0));
-        let (log_bytes, now) = (log.size(), Instant::now());
+        let log_bytes = log.size();
+        let now = Instant::now();
         if start >= end {
             self.counts.lock().remove(&key);
             return 0;
@@ -84,7 +86,8 @@ impl EmptyOffsets {
             let mut fetched = Count { offsets: first..first, ..count };
             while self.extend(&mut fetched, log, start, isolation).await {}
             if fetched.offsets.end == start {
-                (count.offsets.end, count.empty) = (last.offsets.end, (last.empty - fetched.empty).max(0));
+                count.offsets.end = last.offsets.end;
+                count.empty = (last.empty - fetched.empty).max(0);
             }
         }
         let stored = records_in(&**log, bounds.log_start..bounds.high_watermark);
@@ -107,7 +110,8 @@ impl EmptyOffsets {
 
     /// Adds the batches of one read, up to `end`. Returns whether the count has grown.
     async fn extend(&self, count: &mut Count, log: &Arc<dyn Log>, end: i64, isolation: Isolation) -> bool {
-        let (start, began) = (count.offsets.end, Instant::now());
+        let start = count.offsets.end;
+        let began = Instant::now();
         let ReadBudget { bytes, time, .. } = *self.budget.lock();
         if start >= end || bytes == 0 || time.is_zero() {
             return false;
@@ -161,7 +165,9 @@ mod tests {
         let mut builder = BatchBuilder::new();
         builder.push(&NewRecord::default()).unwrap();
         let mut batch = BatchHeader::parse(&builder.build().unwrap()).unwrap();
-        (batch.base_offset, batch.last_offset_delta, batch.record_count) = (Offset(10), 9, 3);
+        batch.base_offset = Offset(10);
+        batch.last_offset_delta = 9;
+        batch.record_count = 3;
         for (offsets, expected) in
             [(0..30, (20, 17)), (0..15, (10, 10)), (0..5, (5, 5)), (15..20, (20, 2)), (18..20, (20, 0))]
         {

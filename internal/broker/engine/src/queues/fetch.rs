@@ -105,12 +105,14 @@ impl Queue {
                 }
                 acquire(it, offsets.start, &headers, remaining.as_deref(), aborted, &mut taking, now)
             })?;
-            (asked.records, asked.has_records) = (taking.wanted, taking.has_records);
+            asked.records = taking.wanted;
+            asked.has_records = taking.has_records;
             let acquired = taking.acquired;
             if let Some(last) = acquired.last() {
                 remaining.take_if(|it| it.offsets.last() < Some(&last.offsets.end));
                 *turn = remaining.and_then(|it| it.kept(&self.context));
-                (asked.bytes, asked.at_least_one) = (asked.bytes.saturating_sub(bytes), false);
+                asked.bytes = asked.bytes.saturating_sub(bytes);
+                asked.at_least_one = false;
                 let cut = Cut::plan(&headers, &acquired);
                 return Ok(Some((Taken { read, bytes, acquired }, cut)));
             } else if let Some(batch) = to_decode {
@@ -139,7 +141,8 @@ impl Queue {
     ///
     /// Without a lease there are none: a new leader may have finished them, and a delivery stores nothing that a fence would refuse.
     pub(super) fn wanted_offsets(&self) -> Result<Option<(Range<i64>, Isolation)>, QueueError> {
-        let (has_lease, bounds) = (self.has_lease(), self.log.bounds());
+        let has_lease = self.has_lease();
+        let bounds = self.log.bounds();
         self.with(|it| {
             it.is_dirty |= share_rows::delete_before(&mut it.window, bounds.log_start, &gaps_of(&*self.log));
             if !has_lease {
@@ -205,7 +208,10 @@ fn acquire(
     taking: &mut Taking,
     now: Duration,
 ) -> Found {
-    let (mut next, mut passed, mut bytes, mut to_decode) = (start, 0, 0, None);
+    let mut next = start;
+    let mut passed = 0;
+    let mut bytes = 0;
+    let mut to_decode = None;
     let finished_before = (it.window.start(), it.window.finished());
     for header in headers {
         let offsets = header.base_offset.0..header.next_offset().0;
@@ -237,8 +243,11 @@ fn acquire(
 
 /// The headers of the whole batches in a read. The pages of its files are in memory, so this does not wait for the disk.
 pub(crate) fn headers(read: &Read) -> Result<Vec<BatchHeader>, ReadError> {
-    let (total, mut at, mut headers) = (read.bytes(), 0, Vec::new());
-    let (mut buffer, mut buffered) = ([0; READ_BYTES_MIN], 0..0);
+    let total = read.bytes();
+    let mut at = 0;
+    let mut headers = Vec::new();
+    let mut buffer = [0; READ_BYTES_MIN];
+    let mut buffered = 0..0;
     while at + HEADER_SIZE <= total && headers.len() < BATCHES_MAX {
         if at + HEADER_SIZE > buffered.end {
             let is_large = headers.last().is_some_and(|it: &BatchHeader| it.length > READ_BYTES_MIN);

@@ -21,13 +21,15 @@ impl Queues {
         key: &ShareKey,
         from: i64,
     ) -> Result<Vec<Range<i64>>, QueueError> {
-        let (store, clock) = (self.context.env.storage.groups(), &*self.context.env.clock);
+        let store = self.context.env.storage.groups();
+        let clock = &*self.context.env.clock;
         let Some(row) = store.shares(&key.group, Some(key.partition)).await?.pop() else {
             return Ok(Vec::new());
         };
         let (window, origin) =
             share_rows::decode(&row, clock).zip(share_rows::origin_of(&row)).ok_or(QueueError::Unreadable)?;
-        let (route, mut start) = (route_of(key.group.clone(), origin.pages_id), window.start());
+        let route = route_of(key.group.clone(), origin.pages_id);
+        let mut start = window.start();
         let mut finished = Vec::from_iter((from < start).then_some(from..start));
         // The next run comes last.
         let mut runs = Vec::from_iter(window.runs().map(|(_, run)| run));
@@ -60,8 +62,8 @@ impl Queues {
         topic: &Topic,
         partition: i32,
     ) -> Result<(), QueueError> {
-        let (env, bounds) =
-            (&self.context.env, topic.partition(partition).ok_or(ReadError::Deleted)?.bounds());
+        let env = &self.context.env;
+        let bounds = topic.partition(partition).ok_or(ReadError::Deleted)?.bounds();
         let key = ShareKey { group: group.clone(), partition: topic.offset_key(partition) };
         // A claim of an existing row would end the locks of its workers.
         if env.storage.groups().shares(group, Some(key.partition)).await?.is_empty() {

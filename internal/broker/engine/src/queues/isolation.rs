@@ -79,7 +79,8 @@ impl Isolation {
         let (waits_until, next_ask) = Default::default();
         // Another broker may have claimed the member before it had this session.
         let state = MemberState { holder, fetches: 0, waits_until, claims: 1, ended_claims: 0, next_ask };
-        let (state, members) = (Arc::new(Mutex::new(state)), Members(queues.members.0.clone()));
+        let state = Arc::new(Mutex::new(state));
+        let members = Members(queues.members.0.clone());
         members.0.lock().insert(names.clone(), Arc::downgrade(&state));
         Self { env: queues.context.env.clone(), members, names, state }
     }
@@ -112,7 +113,8 @@ impl Isolation {
     }
 
     async fn others_object(&self, isolates: bool) -> bool {
-        let (group, member) = (self.names.0.to_string(), self.names.1.to_string());
+        let group = self.names.0.to_string();
+        let member = self.names.1.to_string();
         let question = Question { group, member, node: self.env.settings().node_id, isolates };
         let objects = any_objects(&self.env, ISOLATION_CALL, serde_json::to_vec(&question)).await;
         if objects {
@@ -146,7 +148,8 @@ impl Queues {
     }
 
     fn objects_to(&self, Question { group, member, node, isolates }: Question) -> bool {
-        let (env, names): (_, Names) = (&self.context.env, (group.into(), member.into()));
+        let env = &self.context.env;
+        let names: Names = (group.into(), member.into());
         let Some(state) = self.members.0.lock().get(&names).and_then(Weak::upgrade) else { return false };
         let queues = self.of_group(&names.0);
         let mut state = state.lock();
@@ -190,7 +193,8 @@ impl Queues {
     /// The open queues of a group.
     fn of_group(&self, group: &Arc<str>) -> Vec<Arc<Queue>> {
         let partition = OffsetKey { topic: TopicId::ZERO, partition: PartitionIndex(0) };
-        let (first, table) = (ShareKey { group: group.clone(), partition }, self.table.lock());
+        let first = ShareKey { group: group.clone(), partition };
+        let table = self.table.lock();
         table.range(first..).take_while(|(key, _)| key.group == *group).map(|(_, it)| it.clone()).collect()
     }
 }
@@ -227,7 +231,8 @@ impl Queue {
 
 /// Asks all other brokers.
 async fn any_objects(env: &Env, call: &[u8], question: serde_json::Result<Vec<u8>>) -> bool {
-    let (ownership, node) = (&env.ownership, env.settings().node_id);
+    let ownership = &env.ownership;
+    let node = env.settings().node_id;
     let body = Bytes::from([call, &question.unwrap_or_default()].concat());
     let others = Vec::from_iter(ownership.view().nodes.iter().map(|it| it.id).filter(|id| *id != node));
     let ask = |id| ownership.peers().ask(id, PeerService::Engine, body.clone(), CALL_PATIENCE);

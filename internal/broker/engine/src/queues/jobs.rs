@@ -77,7 +77,8 @@ fn acquire_page<T>(
         it.is_dirty |= it.window.skip(next..offset);
         next = offset + 1;
         if let Some(deliveries) = acquire(it, offset..next, asked, now) {
-            (asked.bytes, asked.at_least_one) = (asked.bytes.saturating_sub(bytes), false);
+            asked.bytes = asked.bytes.saturating_sub(bytes);
+            asked.at_least_one = false;
             jobs.push(Job { offset, deliveries, record });
         }
     }
@@ -93,6 +94,7 @@ fn acquire_page<T>(
 fn acquire(it: &mut Loaded, offsets: Range<i64>, asked: &mut QueueRequest, now: Duration) -> Option<u16> {
     let mut taking = asked.taking();
     it.window.acquire(offsets, BatchRecords::All, &mut taking, &it.settings.rules, now);
-    (asked.records, asked.has_records) = (taking.wanted, taking.has_records);
+    asked.records = taking.wanted;
+    asked.has_records = taking.has_records;
     taking.acquired.first().map(|it| it.deliveries)
 }

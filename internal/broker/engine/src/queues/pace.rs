@@ -51,7 +51,8 @@ impl Allowance {
                 extension: Duration::ZERO,
             };
         };
-        let (mut backlog, enough) = (0_i64, pace.held_max.saturating_mul(members as i64));
+        let mut backlog = 0_i64;
+        let enough = pace.held_max.saturating_mul(members as i64);
         for queue in queues {
             if backlog >= enough {
                 break;
@@ -76,14 +77,17 @@ impl Pace {
         self.lock = lock;
         // The count of a window includes the gaps of compaction.
         let held = held.min(self.held);
-        (self.answered, self.held) = (self.answered + self.held - held, held);
+        self.answered = self.answered + self.held - held;
+        self.held = held;
         if self.answered < self.round_jobs.max(1) {
             return;
         }
         let each = (now.saturating_sub(self.round_start).as_micros() as u64 / self.answered as u64).max(1);
         let in_time = ((lock / ROUNDS_PER_LOCK).as_micros() as u64).div_ceil(each) as i64;
         self.held_max = in_time.min((self.answered * GROWTH_MAX).max(self.held_max / 2));
-        (self.round_start, self.round_jobs, self.answered) = (now, held, 0);
+        self.round_start = now;
+        self.round_jobs = held;
+        self.answered = 0;
     }
 
     /// Notes the result of a fetch. An idle member starts again with one job, because the next jobs may be of another kind.
@@ -135,7 +139,8 @@ mod tests {
     /// The size of each round, if its jobs take these times.
     fn rounds<const N: usize>(pace: &mut Pace, job_ms: [u64; N]) -> [i64; N] {
         job_ms.map(|ms| {
-            let (jobs, start) = (pace.jobs_for(&ASKED, i64::MAX).min(ASKED.records), pace.round_start);
+            let jobs = pace.jobs_for(&ASKED, i64::MAX).min(ASKED.records);
+            let start = pace.round_start;
             pace.note_fetched(jobs, start);
             pace.note_held(0, LOCK, start + Duration::from_millis(ms * jobs as u64));
             jobs
@@ -153,7 +158,8 @@ mod tests {
     #[test]
     fn the_lock_grows_with_the_jobs_up_to_a_limit() {
         let seconds = |lock, is_exact| {
-            let (pace, asked) = (Pace { lock, ..Pace::default() }, QueueRequest { is_exact, ..ASKED });
+            let pace = Pace { lock, ..Pace::default() };
+            let asked = QueueRequest { is_exact, ..ASKED };
             [1, 3, 6, 500].map(|jobs| (lock + pace.extension_for(&asked, jobs)).as_secs())
         };
         assert_eq!(seconds(LOCK, false), [30, 90, 180, 300]);

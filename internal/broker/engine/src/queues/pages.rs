@@ -22,12 +22,15 @@ const LATE_PAGES_MAX: usize = 16;
 impl Queues {
     /// Never returns.
     pub(crate) async fn move_pages(&self) {
-        let (mut takes_pages, mut next_check, env) = (false, Duration::ZERO, &self.context.env);
+        let mut takes_pages = false;
+        let mut next_check = Duration::ZERO;
+        let env = &self.context.env;
         loop {
             self.context.has_pages_to_move.notified().await;
             if env.clock.monotonic() >= next_check {
                 // A refused page would end all locks of its queue. A store for release 0.3 cannot read pages.
-                let (route, last) = (route_of(Arc::default(), 0), (TimestampMs(i64::MAX), 0));
+                let route = route_of(Arc::default(), 0);
+                let last = (TimestampMs(i64::MAX), 0);
                 takes_pages = !env.storage.metrics().is_disk_full
                     && env.storage.groups().pending_records_after(&route, last, 0).await.is_ok();
                 next_check = env.clock.monotonic() + PAUSE;
@@ -50,7 +53,8 @@ impl Queues {
                 }
             }
             if has_failed {
-                (takes_pages, next_check) = (false, env.clock.monotonic() + WRITE_PAUSE);
+                takes_pages = false;
+                next_check = env.clock.monotonic() + WRITE_PAUSE;
                 sleep(PAUSE).await;
             }
         }
@@ -115,7 +119,8 @@ impl Queue {
     pub(super) async fn move_pages(&self, takes_pages: bool) -> Result<bool, QueueError> {
         let env = &self.context.env;
         let (written, wanted) = self.with(|it| {
-            let (mut pages, now) = (Vec::new(), env.clock.monotonic());
+            let mut pages = Vec::new();
+            let now = env.clock.monotonic();
             while takes_pages
                 && !it.origin.is_old_format
                 && let Some((start, runs)) = it.window.page_out(it.origin.next_page, now)
@@ -142,7 +147,8 @@ impl Queue {
 
     /// Does nothing if the window no longer has the page.
     async fn page_in(&self, start: i64, number: u32) -> Result<(), QueueError> {
-        let (env, due) = (&self.context.env, TimestampMs(number.into()));
+        let env = &self.context.env;
+        let due = TimestampMs(number.into());
         let (written, claim, id) = self.with(|it| (it.written.clone(), it.claim(), it.origin.pages_id))?;
         // A read could overtake the write of the page.
         written.await?;

@@ -87,7 +87,8 @@ impl Queues {
         } else {
             self.context.env.storage.groups().shares(group, None).await?
         };
-        let (settings, mut all) = (self.context.env.live_settings.queue_settings(group), Vec::new());
+        let settings = self.context.env.live_settings.queue_settings(group);
+        let mut all = Vec::new();
         for row in &rows {
             all.extend(self.progress_of(row, settings.isolation).await);
         }
@@ -99,8 +100,10 @@ impl Queues {
 
     /// Like [`progress`](Self::progress), with the figures of the other leaders that answer in time.
     pub async fn progress_from_leaders(&self, group: &str) -> Result<Vec<Progress>, StateStoreError> {
-        let (mut all, ownership) = (self.progress(group).await?, &self.context.env.ownership);
-        let (view, body) = (ownership.view(), Bytes::from([PROGRESS_CALL, group.as_bytes()].concat()));
+        let mut all = self.progress(group).await?;
+        let ownership = &self.context.env.ownership;
+        let view = ownership.view();
+        let body = Bytes::from([PROGRESS_CALL, group.as_bytes()].concat());
         let foreign = all.iter().filter(|it| it.in_flight.is_none());
         let leaders = BTreeSet::from_iter(foreign.filter_map(|it| view.leader(Shard::of_log(it.log())).node));
         let ask = |node| ownership.peers().ask(node, PeerService::Engine, body.clone(), CALL_PATIENCE);
@@ -113,8 +116,10 @@ impl Queues {
         }
         for it in &mut all {
             if let Some(leader) = told.get(&it.log().0) {
-                (it.lag, it.in_flight) = (leader.lag, Some(leader.in_flight));
-                (it.has_http_workers, it.is_paused) = (leader.has_http_workers, leader.is_paused);
+                it.lag = leader.lag;
+                it.in_flight = Some(leader.in_flight);
+                it.has_http_workers = leader.has_http_workers;
+                it.is_paused = leader.is_paused;
             }
         }
         Ok(all)
@@ -141,7 +146,8 @@ impl Queues {
         let (first, end) = if is_led { (bounds.log_start, bounds.high_watermark) } else { row.log };
         let queue = self.table.lock().get(&row.key).cloned();
         let held = queue.and_then(|queue| queue.with(|it| it.window.held()).ok());
-        let (mut finished, mut in_backoff) = (row.start.0.saturating_add(row.finished), None);
+        let mut finished = row.start.0.saturating_add(row.finished);
+        let mut in_backoff = None;
         let mut failures = 0;
         let gaps = gaps_of(&**log);
         let mut finished_ahead = row.finished;
@@ -149,7 +155,8 @@ impl Queues {
             failures = window.history().failures;
             share_rows::delete_before(&mut window, first, &gaps);
             finished_ahead = (window.finished() - gaps.skipped(window.start()..window.end())).max(0);
-            (finished, in_backoff) = (window.start() + window.finished(), Some(window.waiting()));
+            finished = window.start() + window.finished();
+            in_backoff = Some(window.waiting());
             let unfetched = window.end().max(first.0)..end.0;
             let mut empty = gaps.skipped(unfetched.clone());
             if is_led {
@@ -177,7 +184,8 @@ impl Queues {
 
     /// Deletes the rows of deleted topics. In a cluster, it also notes how the logs grow. Never returns.
     pub(crate) async fn follow_shared_topics(&self, controller: &Arc<Controller>) {
-        let (mut changes, mut noted) = (self.context.catalog.topic_changes(), BTreeMap::new());
+        let mut changes = self.context.catalog.topic_changes();
+        let mut noted = BTreeMap::new();
         let is_alone = self.context.env.ownership.owns_all_shards();
         loop {
             let topics = self.shared_topics(controller).await.unwrap_or_default();
@@ -210,13 +218,15 @@ impl Queues {
     }
 
     async fn note_logs(&self, ids: &[TopicId], noted: &mut BTreeMap<OffsetKey, (Offset, Offset)>) {
-        let (topics, mut changes) = (self.context.catalog.topics(), Vec::new());
+        let topics = self.context.catalog.topics();
+        let mut changes = Vec::new();
         for topic in ids.iter().filter_map(|id| topics.with_id(*id)) {
             for (index, log) in
                 (0..).zip(&topic.partitions).filter(|(_, log)| self.context.env.ownership.leads(log))
             {
                 let bounds = log.bounds();
-                let (at, log) = (topic.offset_key(index), (bounds.log_start, bounds.high_watermark));
+                let at = topic.offset_key(index);
+                let log = (bounds.log_start, bounds.high_watermark);
                 if log.1.0 >= 0 && noted.insert(at, log) != Some(log) {
                     changes.push(QueueChange::NoteLog(at, log));
                 }

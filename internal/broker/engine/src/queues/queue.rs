@@ -223,7 +223,8 @@ impl Queue {
             Pressure::Medium | Pressure::High | Pressure::Severe => REST_AFTER,
             Pressure::Full => Duration::ZERO,
         };
-        let (end, state) = (self.log.bounds().high_watermark, self.state.lock());
+        let end = self.log.bounds().high_watermark;
+        let state = self.state.lock();
         let it = state.as_ref().filter(|it| it.window.start() == end.0 && it.window.end() == end.0)?;
         let is_stored = !it.is_dirty && matches!(it.written.clone().now_or_never(), Some(Ok(())));
         (is_stored && self.context.env.clock.monotonic() >= it.written_at + wait).then_some(end)
@@ -231,7 +232,8 @@ impl Queue {
 
     pub(crate) fn dead_records(&self) -> Option<DeadRecords> {
         let found = self.with(|it| {
-            let (mut offsets, mut notes) = (BTreeMap::new(), BTreeMap::new());
+            let mut offsets = BTreeMap::new();
+            let mut notes = BTreeMap::new();
             for (range, run) in it.window.runs() {
                 let State::Dead(cause) = run.state else { continue };
                 let was_silent = run.is_unanswered && it.settings.is_work_queue;
@@ -287,7 +289,8 @@ impl Queue {
         let written = self.state.lock().as_ref().map(|it| it.written.clone());
         written.and_then(FutureExt::now_or_never);
         let _ = self.with(|it| {
-            let (rules, now) = (&it.settings.rules, self.context.env.clock.monotonic());
+            let rules = &it.settings.rules;
+            let now = self.context.env.clock.monotonic();
             it.is_dirty |= it.window.tick(rules, now);
             if it.awaits_lease && self.has_lease() {
                 it.awaits_lease = false;
@@ -358,8 +361,8 @@ impl Queue {
 
     /// Runs work on the window if that is current. Then it wakes the sessions if records have become available.
     pub(super) fn with<T>(&self, work: impl FnOnce(&mut Loaded) -> T) -> Result<T, QueueError> {
-        let (leader_epoch, mut state) =
-            (self.context.env.ownership.leader_epoch_of(&self.log), self.state.lock());
+        let leader_epoch = self.context.env.ownership.leader_epoch_of(&self.log);
+        let mut state = self.state.lock();
         let is_outdated = |it: &mut Loaded| {
             Some(it.leader_epoch) != leader_epoch
                 || matches!(it.written.peek(), Some(Err(_)))
@@ -373,10 +376,8 @@ impl Queue {
         };
         let was_paused = it.settings.is_paused;
         if it.settings_version != self.context.env.live_settings.settings_version() {
-            (it.settings_version, it.settings) = (
-                self.context.env.live_settings.settings_version(),
-                self.context.env.live_settings.queue_settings(&self.key.group),
-            );
+            it.settings_version = self.context.env.live_settings.settings_version();
+            it.settings = self.context.env.live_settings.queue_settings(&self.key.group);
         }
         let before = it.window.next_available(&it.settings.rules);
         self.context.pressure().limit(&mut it.settings);
@@ -391,7 +392,8 @@ impl Queue {
     }
 
     pub(super) fn add_waiter(&self, waiter: &Arc<Notify>) {
-        let (mut waiters, waiter) = (self.waiters.lock(), Arc::downgrade(waiter));
+        let mut waiters = self.waiters.lock();
+        let waiter = Arc::downgrade(waiter);
         waiters.retain(|it| it.strong_count() > 0 && !it.ptr_eq(&waiter));
         waiters.push(waiter);
     }
@@ -402,7 +404,8 @@ impl Queue {
 
     /// Starts to store the row, together with another change.
     pub(super) fn store(&self, it: &mut Loaded, other: Option<QueueChange>) -> Written {
-        let (version, bounds) = (it.versions.end() + 1, self.log.bounds());
+        let version = it.versions.end() + 1;
+        let bounds = self.log.bounds();
         it.notes.follow(&mut it.window, self.context.env.clock.monotonic());
         it.origin.is_old_format = it.origin.is_old_format && !self.context.env.ownership.are_all_upgraded();
         if it.origin.pages_id != 0 && !it.window.has_pages() {
@@ -422,7 +425,8 @@ impl Queue {
         let changes = [QueueChange::Advance(row)].into_iter().chain(other).collect();
         it.written = self.context.env.storage.groups().change_queues(changes).shared();
         it.written_at = self.context.env.clock.monotonic();
-        (it.versions, it.is_dirty) = (it.claim()..=version, false);
+        it.versions = it.claim()..=version;
+        it.is_dirty = false;
         if it.window.has_dead_records() {
             self.context.has_dead_records.notify_one();
         }
@@ -440,12 +444,10 @@ impl Queue {
             done => return done,
         }
         let leader_epoch = self.context.env.ownership.leader_epoch_of(&self.log).ok_or(ReadError::Moved)?;
-        let (settings_version, settings) = (
-            self.context.env.live_settings.settings_version(),
-            self.context.env.live_settings.queue_settings(&self.key.group),
-        );
-        let (store, version) =
-            (self.context.env.storage.groups(), share_rows::new_version(&*self.context.env.random));
+        let settings_version = self.context.env.live_settings.settings_version();
+        let settings = self.context.env.live_settings.queue_settings(&self.key.group);
+        let store = self.context.env.storage.groups();
+        let version = share_rows::new_version(&*self.context.env.random);
         let row = match store.claim_share(self.key.clone(), version, None).await? {
             Some(row) => row,
             None => self.context.claim_first_row(&self.key, version, &self.log).await?,
@@ -464,7 +466,8 @@ impl Queue {
         }
         window.tick(&settings.rules, self.context.env.clock.monotonic());
         let written = ready(Ok(())).boxed().shared();
-        let (versions, memory) = (version..=version, self.context.reserve(0)?);
+        let versions = version..=version;
+        let memory = self.context.reserve(0)?;
         let loaded = Loaded {
             losses: ReportedLosses::of(&window),
             notes: Notes::default(),
@@ -505,7 +508,8 @@ impl Loaded {
 
 /// A case about a group in a partition.
 pub(super) fn case(log: &Arc<dyn Log>, group: &str, detail: &dyn fmt::Display) -> Case {
-    let (name, of_log) = (log.name(), Case::of_log(&log.name(), &""));
+    let name = log.name();
+    let of_log = Case::of_log(&log.name(), &"");
     let case = Case::new(&format!("{name} in group {group:?}"), detail);
     of_log.names.into_iter().fold(case, Case::naming).naming(Named::Group(group.into()))
 }

@@ -82,11 +82,13 @@ impl Queues {
 
     /// Lowers the holds of the topics that wait for queues to the starts of the share groups, and counts deleted jobs.
     async fn review(&self, mut holds: Option<&mut Holds>) -> Result<(), StateStoreError> {
-        let (store, log_starts) = (self.context.env.storage.groups(), self.log_starts().await?);
+        let store = self.context.env.storage.groups();
+        let log_starts = self.log_starts().await?;
         if holds.is_none() && log_starts == self.reviewed_log_starts.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let (mut groups, mut is_counted) = (ShareGroups::default(), true);
+        let mut groups = ShareGroups::default();
+        let mut is_counted = true;
         while let Some(group) = groups.next(store).await? {
             is_counted &= self.review_group(&group, holds.as_deref_mut()).await?;
         }
@@ -99,7 +101,8 @@ impl Queues {
     /// A hash of the starts of this broker's logs with share groups. It is 0 if none of them has lost records.
     async fn log_starts(&self) -> Result<u64, StateStoreError> {
         let ids = self.context.env.storage.groups().shared_topics().await?;
-        let (topics, mut hasher) = (self.context.catalog.topics(), None::<DefaultHasher>);
+        let topics = self.context.catalog.topics();
+        let mut hasher = None::<DefaultHasher>;
         for log in ids.iter().filter_map(|id| topics.with_id(*id)).flat_map(|it| &it.partitions) {
             if let start @ 1.. = log.bounds().log_start.0
                 && self.context.env.ownership.leads(log)
@@ -129,7 +132,8 @@ impl Queues {
         mut holds: Option<&mut Holds>,
     ) -> Result<bool, StateStoreError> {
         let rows = self.context.env.storage.groups().shares(group, None).await?;
-        let (topics, mut is_counted) = (self.context.catalog.topics(), true);
+        let topics = self.context.catalog.topics();
+        let mut is_counted = true;
         for rows in rows.chunk_by(|one, other| one.key.partition.topic == other.key.partition.topic) {
             let Some(topic) = topics.with_id(rows[0].key.partition.topic) else { continue };
             if let Some(holds) = holds.as_deref_mut().filter(|_| topic.settings.waits_for_queues) {
@@ -157,7 +161,8 @@ impl Queues {
     /// Makes the condition for deleted jobs follow a row, so that a restart or a takeover does not end it.
     pub(super) fn report_stored_deletion(&self, row: &ShareRow, topic: &Topic, log: &Arc<dyn Log>) {
         let Some(origin) = share_rows::origin_of(row).filter(|it| it.deleted_at.0 > 0) else { return };
-        let (env, case) = (&self.context.env, |detail: String| case(log, &row.key.group, &detail));
+        let env = &self.context.env;
+        let case = |detail: String| case(log, &row.key.group, &detail);
         let age = Duration::from_millis(env.clock.wall().0.abs_diff(origin.deleted_at.0));
         if Some(age) >= QUEUE_DELETED.ends_after {
             env.conditions.clear(&QUEUE_DELETED, &case(String::new()).subject);

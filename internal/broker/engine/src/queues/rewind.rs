@@ -31,7 +31,8 @@ impl Queues {
 
     async fn rewind_group(&self, group: &str) -> Result<(), StateStoreError> {
         let store = self.context.env.storage.groups();
-        let (topics, mut changes) = (self.context.catalog.topics(), Vec::new());
+        let topics = self.context.catalog.topics();
+        let mut changes = Vec::new();
         for row in store.shares(group, None).await? {
             let Some(topic) = topics.with_id(row.key.partition.topic) else { continue };
             let Some(log) = topic.partition(row.key.partition.partition.0) else { continue };
@@ -61,9 +62,11 @@ impl Queues {
 
     /// `None` unless the row knows offsets that its log lacks.
     fn rewound(&self, row: &ShareRow, log: &dyn Log) -> Option<ShareRow> {
-        let (bounds, clock) = (log.bounds(), &*self.context.env.clock);
+        let bounds = log.bounds();
+        let clock = &*self.context.env.clock;
         let (before, mut origin) = share_rows::decode(row, clock).zip(share_rows::origin_of(row))?;
-        let (end, known_end) = (bounds.high_watermark.0, before.end().max(row.log.1.0));
+        let end = bounds.high_watermark.0;
+        let known_end = before.end().max(row.log.1.0);
         if !(0..known_end).contains(&end) {
             return None;
         }
@@ -77,7 +80,8 @@ impl Queues {
             history.counts.deleted = history.counts.deleted.saturating_add_signed(lost);
             let runs = Vec::from_iter(window.runs().map(|(_, run)| run));
             window = Window::new(window.start(), history, runs)?;
-            (origin.is_old_format, origin.deleted_at) = (false, clock.wall());
+            origin.is_old_format = false;
+            origin.deleted_at = clock.wall();
         }
         Some(ShareRow {
             key: row.key.clone(),

@@ -28,7 +28,8 @@ impl QueueContext {
     }
 
     async fn first_row(&self, key: &ShareKey, log: &Arc<dyn Log>) -> Result<ShareRow, QueueError> {
-        let (at, rule) = (key.partition, self.env.live_settings.queue_settings(&key.group).start);
+        let at = key.partition;
+        let rule = self.env.live_settings.queue_settings(&key.group).start;
         let topic = self.catalog.topics().with_id(at.topic).cloned().ok_or(ReadError::Deleted)?;
         self.env.reader_holds.hold(&topic, at.partition.0, Offset::ZERO);
         // A partition that was added after the group had begun has only records that are new to it.

@@ -88,7 +88,8 @@ impl Queues {
     }
 
     pub(crate) fn note_http_workers(&self, group: &Arc<str>, duration: Duration) {
-        let (mut groups, now) = (self.http_workers.lock(), self.context.env.clock.monotonic());
+        let mut groups = self.http_workers.lock();
+        let now = self.context.env.clock.monotonic();
         if !groups.contains_key(group) {
             groups.retain(|_, until| now < *until);
         }

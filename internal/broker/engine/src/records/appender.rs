@@ -75,7 +75,8 @@ impl BatchAppender {
         mut lock: Option<&mut TransactionLock>,
         reach: Reach,
     ) -> Result<Ticket, WriteError> {
-        let (env, PreparedBatch { topic, partition, log, mut produced, _memory }) = (&self.writer.env, batch);
+        let env = &self.writer.env;
+        let PreparedBatch { topic, partition, log, mut produced, _memory } = batch;
         // The mirror's markers for gaps look transactional, but have no transaction.
         if produced.header.is_transactional()
             && !produced.header.is_control()

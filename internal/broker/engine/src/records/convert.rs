@@ -51,7 +51,9 @@ impl Conversion {
         mut self: Box<Self>,
         workers: &RecordWorkers,
     ) -> Result<(Converted, Option<Box<JobMemory>>), WriteError> {
-        let (size, size_max, is_old) = (self.input.len(), self.limits.size_max, is_message_set(&self.input));
+        let size = self.input.len();
+        let size_max = self.limits.size_max;
+        let is_old = is_message_set(&self.input);
         let is_plain_old = is_old && !is_compressed(&self.input);
         // Uncompressed messages may be smaller as a batch.
         if self.rule == CodecRule::Required && !is_plain_old && size > size_max {
@@ -64,8 +66,8 @@ impl Conversion {
         {
             return Ok((self.convert(&mut Worker::inline())?, None));
         }
-        let (usual, input_at) =
-            (self.usual_bytes().min(workers.limits().ordinary), self.input.as_ptr().addr());
+        let usual = self.usual_bytes().min(workers.limits().ordinary);
+        let input_at = self.input.as_ptr().addr();
         let is_small = self.rule != CodecRule::Required && size <= SMALL_BYTES;
         let job = move |worker: &mut Worker| self.convert(worker);
         if is_small {
@@ -77,7 +79,8 @@ impl Conversion {
     }
 
     fn usual_bytes(&self) -> usize {
-        let (size, header) = (self.input.len(), BatchHeader::parse(&self.input).ok());
+        let size = self.input.len();
+        let header = BatchHeader::parse(&self.input).ok();
         let codec = header.and_then(|it| it.compression().ok());
         let for_decoder = if codec == Some(Compression::Zstd) { DECODER_BYTES } else { 0 };
         let for_payloads = self
@@ -152,7 +155,10 @@ impl Conversion {
     fn check_each_record(&mut self, worker: &mut Worker, batch: &Bytes) -> Result<(), WriteError> {
         let Some(validator) = &mut self.validator else { return Ok(()) };
         let memory = if worker.is_last_attempt() { usize::MAX } else { worker.bytes_left() };
-        let (mut index, mut invalid, mut failure, limit) = (0, Vec::new(), None, self.target_bytes_max);
+        let mut index = 0;
+        let mut invalid = Vec::new();
+        let mut failure = None;
+        let limit = self.target_bytes_max;
         worker.read_produced(batch, &self.limits, &mut |record| {
             failure = match record.map(|record| (record, size_alone(record))) {
                 Err(error) => Some(WriteError::TooLargeToOpen { index, budget_bytes: error.budget_bytes }),
@@ -208,7 +214,8 @@ mod tests {
         let bytes = [0; 8200];
         for (length, headers) in (0..70).chain(8180..8200).flat_map(|it| [(it, 0), (it, 1), (it, 64)]) {
             let value = Some(&bytes[..length]);
-            let (headers, mut builder) = (vec![NewHeader { key: "k", value }; headers], BatchBuilder::new());
+            let headers = vec![NewHeader { key: "k", value }; headers];
+            let mut builder = BatchBuilder::new();
             builder.push(&NewRecord { value, headers: &headers, ..NewRecord::default() }).unwrap();
             let batch = RecordBatch::parse(builder.build().unwrap()).unwrap();
             let record = batch.records().unwrap().next().unwrap().unwrap();

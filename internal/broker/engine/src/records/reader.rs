@@ -81,8 +81,10 @@ impl RecordReader {
         let read = read_visible(log, offsets, read_bytes, isolation).await?;
         // A read of `INLINE_BYTES` may end with a whole batch.
         let is_small = read.bytes() <= 2 * INLINE_BYTES && read.is_in_memory();
-        let (usual_bytes, rest) = (self.usual_bytes(read.bytes()), read.offsets());
-        let (mut page, mut bytes) = (Page { deleted: read.deleted(), ..Page::empty(rest.end) }, 0);
+        let usual_bytes = self.usual_bytes(read.bytes());
+        let rest = read.offsets();
+        let mut page = Page { deleted: read.deleted(), ..Page::empty(rest.end) };
+        let mut bytes = 0;
         let mut cursor = Cursor { reader: self.clone(), log: log.clone(), read, rest };
         let mut fill = move |worker: &mut Worker, thread| {
             let covered = cursor.advance(worker, thread, &mut |found| {
@@ -97,7 +99,8 @@ impl RecordReader {
                         }
                     }
                     Err(unreadable) => {
-                        (page.next, page.unreadable) = (unreadable.offsets.start, Some(unreadable));
+                        page.next = unreadable.offsets.start;
+                        page.unreadable = Some(unreadable);
                         return ControlFlow::Break(());
                     }
                 }
@@ -144,7 +147,8 @@ impl RecordReader {
     ) -> Result<Option<Vec<i64>>, ReadError> {
         let list = move |worker: &mut Worker, read: &Read| {
             worker.take(header.length)?;
-            let (mut batch, mut offsets) = (vec![0; header.length], Vec::new());
+            let mut batch = vec![0; header.length];
+            let mut offsets = Vec::new();
             if let Err(error) = ReadPiece::copy(&read.pieces, position, &mut batch) {
                 return Ok(Err(error));
             }
@@ -203,7 +207,8 @@ impl Cursor {
         thread: Thread,
         visitor: &mut Visitor<'_>,
     ) -> Result<Covered, AttemptError> {
-        let (mut batches, mut flow) = (self.read.load()?, ControlFlow::Continue(()));
+        let mut batches = self.read.load()?;
+        let mut flow = ControlFlow::Continue(());
         while flow.is_continue()
             && let Some(batch) = batches.next()
         {

@@ -144,7 +144,8 @@ impl RecordWriter {
 
     #[inline]
     fn limits_for(&self, topic: &Topic, checks: Checks) -> ProduceLimits {
-        let (settings, mut limits) = (&topic.settings, ProduceLimits::default());
+        let settings = &topic.settings;
+        let mut limits = ProduceLimits::default();
         limits.key_required = checks.keys && settings.compaction.is_some();
         if checks.size {
             limits.size_max = settings.max_message_bytes as usize;

@@ -115,7 +115,8 @@ impl RefusedRecords {
 
     /// Returns whether the condition must be raised now.
     fn continue_episode(&self, Refused { topic, reason, is_retried, .. }: Refused<'_>) -> bool {
-        let (key, episodes) = ((topic.into(), reason), &mut self.refused.lock().episodes);
+        let key = (topic.into(), reason);
+        let episodes = &mut self.refused.lock().episodes;
         let now = self.env.clock.monotonic();
         if !episodes.contains_key(&key) {
             episodes.retain(|_, it| !it.is_over(now));

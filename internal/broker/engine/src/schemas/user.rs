@@ -41,7 +41,9 @@ impl Caller for RegistryUser {
 
     fn refuse(&self, action: Action, subject: &str) -> String {
         let (operation, kind, name) = permission(action, subject);
-        let (user, operation, resource) = (&self.principal, operation.name(), kind.name());
+        let user = &self.principal;
+        let operation = operation.name();
+        let resource = kind.name();
         tracing::info!(target: AUDIT, ?user, peer = %self.peer, operation, resource, ?name, "denied");
         format!("{user} lacks the permission {operation} on {resource} {name:?}")
     }

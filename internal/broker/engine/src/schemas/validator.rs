@@ -214,7 +214,8 @@ impl Rule {
         let validation = topic.settings.validation;
         let parts = validation.into_iter().flat_map(|it| [(Part::Key, it.keys), (Part::Value, it.values)]);
         parts.filter_map(move |(part, strategy)| {
-            let (strategy, reads_payloads) = (strategy?, validation?.reads_payloads);
+            let strategy = strategy?;
+            let reads_payloads = validation?.reads_payloads;
             Some(Self {
                 topic: topic.name.clone(),
                 part,

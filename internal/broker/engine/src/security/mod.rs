@@ -97,7 +97,9 @@ enum Openness {
 
 impl Security {
     pub(crate) async fn load(env: &Arc<Env>, catalog: Arc<Catalog>) -> Result<Self, StateStoreError> {
-        let (storage, settings, random) = (&env.storage, env.settings(), &env.random);
+        let storage = &env.storage;
+        let settings = env.settings();
+        let random = &env.random;
         let proposed = [random.next_16(), random.next_16()].concat();
         let secret = match storage.security().decoy_secret(proposed.clone()).await {
             // The broker must start on a full disk. A later start stores a secret.
@@ -141,7 +143,9 @@ impl Security {
 
     /// Applies stored changes, some of which it may have already. Returns the users who are gone.
     pub(crate) fn adopt(&self, changes: Vec<SecurityChange>) -> Result<Vec<String>, StateStoreError> {
-        let (mut users, mut acls, mut quotas) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let mut users = Vec::new();
+        let mut acls = BTreeMap::new();
+        let mut quotas = Vec::new();
         for change in changes {
             match change {
                 SecurityChange::SetUser(row) => {

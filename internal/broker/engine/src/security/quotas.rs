@@ -61,7 +61,8 @@ fn held_bytes(quotas: &Quotas) -> usize {
 
 fn to_stored(QuotaChange { entity, kind, value }: QuotaChange) -> SecurityChange {
     let QuotaEntity { user, client_id, ip } = entity;
-    let (entity, name) = (ottla_storage::QuotaEntity { user, client_id, ip }, kind.name().to_owned());
+    let entity = ottla_storage::QuotaEntity { user, client_id, ip };
+    let name = kind.name().to_owned();
     match value {
         Some(value) => SecurityChange::SetQuota(QuotaRow { entity, name, value }),
         None => SecurityChange::RemoveQuota { entity, name },
@@ -128,7 +129,8 @@ impl Security {
         amount: f64,
     ) -> Result<(), Duration> {
         let Some((sharing, bucket)) = self.client_bucket(kind, user, client_id) else { return Ok(()) };
-        let (owner, now) = ((kind, sharing), self.env.clock.monotonic());
+        let owner = (kind, sharing);
+        let now = self.env.clock.monotonic();
         let mut usage = self.quotas.usage.lock();
         match usage.wait(&owner, &bucket, now) {
             Duration::ZERO => {
@@ -155,7 +157,8 @@ impl Security {
         let kind = QuotaKind::ConnectionCreationRate;
         let rate = if quotas.has(kind) { quotas.quotas.read().of_address(ip) } else { None };
         let Some(rate) = rate else { return Ok(()) };
-        let (bucket, now) = (bucket(&self.env.settings(), kind, rate), self.env.clock.monotonic());
+        let bucket = bucket(&self.env.settings(), kind, rate);
+        let now = self.env.clock.monotonic();
         quotas.usage.lock().take_if_held((kind, ip.to_canonical()), &bucket, 1.0, now)
     }
 
@@ -164,7 +167,8 @@ impl Security {
     pub fn pace_connection(&self) -> Duration {
         let kind = QuotaKind::ConnectionCreationRate;
         let Some(rate) = self.env.settings().connection_creation_rate_max else { return Duration::ZERO };
-        let (bucket, now) = (bucket(&self.env.settings(), kind, rate.into()), self.env.clock.monotonic());
+        let bucket = bucket(&self.env.settings(), kind, rate.into());
+        let now = self.env.clock.monotonic();
         self.quotas.usage.lock().take(kind, &bucket, 1.0, now)
     }
 

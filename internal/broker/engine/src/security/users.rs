@@ -156,7 +156,8 @@ impl Security {
         if changed.is_empty() {
             return Vec::new();
         }
-        let (mut users, mut removed) = (self.users.write(), Vec::new());
+        let mut users = self.users.write();
+        let mut removed = Vec::new();
         for (name, all) in changed {
             if all.is_empty() {
                 removed.extend(users.remove_entry(&name).map(|(name, _)| name));

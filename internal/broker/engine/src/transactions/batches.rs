@@ -92,7 +92,8 @@ impl TransactionLock {
 
     /// Makes the decision wait for an append, even if the producer does not.
     pub(crate) fn track(&self, append: Ticket) -> Ticket {
-        let (appending, (answer, ticket)) = (self.slot.appending.subscribe(), Ticket::new());
+        let appending = self.slot.appending.subscribe();
+        let (answer, ticket) = Ticket::new();
         tokio::spawn(async move {
             let _ = answer.send(append.await);
             drop(appending);

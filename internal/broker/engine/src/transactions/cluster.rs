@@ -36,8 +36,8 @@ impl Transactions {
             }
         };
         let loading = async {
-            let (mut watch, mut topics) =
-                (ShardWatch::new(&self.env.ownership), self.catalog.topic_changes());
+            let mut watch = ShardWatch::new(&self.env.ownership);
+            let mut topics = self.catalog.topic_changes();
             loop {
                 tokio::select! {
                     () = watch.changed() => {}
@@ -84,7 +84,8 @@ impl Transactions {
         if joins {
             self.join_at_coordinator(id, sender, &[OFFSETS_PARTITION]).await?;
         }
-        let (coordinator, transaction) = (self.clone(), id.into());
+        let coordinator = self.clone();
+        let transaction = id.into();
         let requires = OffsetKey { topic: OFFSETS_PARTITION.topic, partition: OFFSETS_PARTITION.partition };
         let store = move |_: &dyn GroupStore, group: &str, rows| {
             let offsets = PendingOffsets { transaction, sender, requires, group: group.into(), rows };
@@ -99,8 +100,10 @@ impl TransactionLock {
     /// Waits a while for the leaders to write the markers. The next transaction must not begin before that: a leader
     /// would take its batches for those of the last one.
     pub(super) async fn await_markers(&mut self) {
-        let (cluster, began) = (self.coordinator.env.ownership.peers(), Instant::now());
-        let (mut checks, mut due) = (FuturesUnordered::new(), began);
+        let cluster = self.coordinator.env.ownership.peers();
+        let began = Instant::now();
+        let mut checks = FuturesUnordered::new();
+        let mut due = began;
         while self.slot.awaits_markers && !self.slot.tenure.is_over() && began.elapsed() < MARKERS_WAIT_MAX {
             if due <= Instant::now() {
                 let permit = self.coordinator.early_checks.try_acquire().ok();

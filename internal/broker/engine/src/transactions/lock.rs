@@ -36,7 +36,8 @@ impl Transactions {
     where
         F: Future<Output = Result<T, TransactionError>> + Send,
     {
-        let (coordinator, id) = (self.clone(), id.into());
+        let coordinator = self.clone();
+        let id = id.into();
         let task = tokio::spawn(async move { work(TransactionLock::take(coordinator, id).await?).await });
         task.await
             .unwrap_or(Err(TransactionError::Stopping))

@@ -111,7 +111,8 @@ impl Transactions {
         &self,
         producers: &HashSet<ProducerId>,
     ) -> Result<Owners, TransactionError> {
-        let (mut owners, mut pages) = (Owners::new(), Pages::default());
+        let mut owners = Owners::new();
+        let mut pages = Pages::default();
         while !self.env.ownership.owns_all_shards() && owners.len() < producers.len() {
             let Some(page) = pages.next(self.env.storage.groups()).await? else { break };
             for (id, record) in page {

@@ -15,8 +15,8 @@ impl Transactions {
     pub async fn next_producer_id(&self) -> Result<ProducerId, StateStoreError> {
         let mut ids = self.producer_ids.lock().await;
         if ids.1 == 0 {
-            let (store, now) =
-                (self.env.storage.topics(), self.env.time.now_for_numbers().max(self.env.started_at));
+            let store = self.env.storage.topics();
+            let now = self.env.time.now_for_numbers().max(self.env.started_at);
             let mut block = store.reserve_producer_ids(PRODUCER_ID_BLOCK, lowest_producer_id(now)).await?;
             // Without a clock to rely on, a random leap makes it unlikely that a copy meets the ids of its original.
             if ids.0 == 0
@@ -53,7 +53,8 @@ mod tests {
     #[tokio::test]
     async fn producer_ids_continue_across_blocks() {
         let storage = MemoryStorage::new(MemoryOptions::default());
-        let (clock, random) = (Arc::new(ManualClock::default()), Arc::new(SeededRandom::new(1)));
+        let clock = Arc::new(ManualClock::default());
+        let random = Arc::new(SeededRandom::new(1));
         let broker =
             Broker::start(Arc::new(storage), BrokerSettings::default(), clock, random).await.unwrap();
         for expected in 0..i64::from(PRODUCER_ID_BLOCK) + 5 {

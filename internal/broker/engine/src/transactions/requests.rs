@@ -40,7 +40,8 @@ impl Transactions {
         }
         self.with_lock(id, move |mut lock| async move {
             loop {
-                let (next, now) = (lock.next_producer().await?, lock.now());
+                let next = lock.next_producer().await?;
+                let now = lock.now();
                 let change = match lock.transaction() {
                     Ok(known) => {
                         // Flink takes epoch 0 for an id that was never used, and ends its search for open transactions there.

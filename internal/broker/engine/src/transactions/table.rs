@@ -137,7 +137,9 @@ impl Transactions {
     /// Finds the transactions that are open in the store or in a log. They are kept even beyond the memory limit.
     pub(crate) async fn load(env: &Arc<Env>, catalog: Arc<Catalog>) -> Result<Self, StateStoreError> {
         let plan = env.settings().memory;
-        let (storage, topics, clock) = (&env.storage, catalog.topics(), &*env.clock);
+        let storage = &env.storage;
+        let topics = catalog.topics();
+        let clock = &*env.clock;
         let mut table = Self {
             env: env.clone(),
             catalog,
@@ -167,7 +169,9 @@ impl Transactions {
                 }
             }
         }
-        let (slots, memory, mut pages) = (table.slots.get_mut(), &table.memory, Pages::default());
+        let slots = table.slots.get_mut();
+        let memory = &table.memory;
+        let mut pages = Pages::default();
         while let Some(page) = pages.next(storage.groups()).await? {
             for (id, record) in page {
                 let producers = record.previous.map(|it| it.producer).into_iter().chain([record.producer]);
@@ -251,7 +255,8 @@ impl Transactions {
         slot: &Slot,
         partitions: &[TopicPartition],
     ) -> Result<PartitionMemory, TransactionError> {
-        let (held, more) = (slot.partitions.bytes, partitions.len() * PARTITION_BYTES);
+        let held = slot.partitions.bytes;
+        let more = partitions.len() * PARTITION_BYTES;
         if more == 0 {
             return Ok(PartitionMemory::default());
         }

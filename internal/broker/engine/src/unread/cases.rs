@@ -72,7 +72,8 @@ impl Cases {
                 Verdict::FallsBehind => &GROUP_FALLS_BEHIND,
                 _ => &GROUP_STUCK,
             };
-            let (records, waited) = (it.shown_records(), time_span(it.waited_ms));
+            let records = it.shown_records();
+            let waited = time_span(it.waited_ms);
             let detail = format!("records that wait in topic {}: {records}, for at least {waited}", it.topic);
             // The backlog of a stopped group grows, and that is no news.
             add(cause, Case::new(group, &detail).with_size(if it.runs { it.records as u64 } else { 0 }), it);

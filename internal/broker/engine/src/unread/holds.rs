@@ -91,8 +91,11 @@ impl Reviewer<'_> {
         places: &[Place],
         holds: &mut DiskHolds,
     ) -> Result<bool, StateStoreError> {
-        let (env, topics) = (self.broker.env(), self.broker.topics());
-        let (mut read, mut positions, mut fetchers) = (HashMap::new(), HashMap::new(), Vec::new());
+        let env = self.broker.env();
+        let topics = self.broker.topics();
+        let mut read = HashMap::new();
+        let mut positions = HashMap::new();
+        let mut fetchers = Vec::new();
         if group.kind == Some(GroupKind::Share) {
             for row in env.storage.groups().shares(&group.id, None).await? {
                 let Some(topic) = topics.with_id(row.key.partition.topic) else { continue };

@@ -52,10 +52,13 @@ impl Reviewer<'_> {
         is_spared: bool,
         pass: &mut Pass,
     ) -> Result<Option<Judged>, StateStoreError> {
-        let (env, topic, now) = (self.broker.env(), &places[0].topic, pass.now);
+        let env = self.broker.env();
+        let topic = &places[0].topic;
+        let now = pass.now;
         let habit_key = PairKey::of_topic(&group.id, topic.id);
         let limits = self.limits(group, topic, is_spared);
-        let (mut observed, mut pause_ms) = (Vec::new(), None);
+        let mut observed = Vec::new();
+        let mut pause_ms = None;
         for place in places {
             if let Some((it, pause)) = self.observe(group, place, &limits, pass).await {
                 observed.push(it);
@@ -93,7 +96,8 @@ impl Reviewer<'_> {
 
         let worst = observed.iter().max_by_key(|it| (it.tracked.wait.verdict(), it.tracked.wait.age_ms(now)));
         let Some(Observed { key, tracked, .. }) = worst.filter(|_| !is_excused) else { return Ok(None) };
-        let (verdict, waited_ms) = (tracked.wait.verdict(), tracked.wait.age_ms(now));
+        let verdict = tracked.wait.verdict();
+        let waited_ms = tracked.wait.age_ms(now);
         if verdict != Verdict::Healthy {
             pass.faults.insert(*key, *tracked);
         }
@@ -115,7 +119,8 @@ impl Reviewer<'_> {
 
     /// Whether consumers wait for new records. They commit nothing until one arrives.
     fn has_returned(&self, place: &Place, look: Look, members: Option<&Members>) -> bool {
-        let (now, positions) = (self.broker.clock().monotonic(), &self.broker.env().fetch_positions);
+        let now = self.broker.clock().monotonic();
+        let positions = &self.broker.env().fetch_positions;
         let is_recent = &|it: &Position| now <= it.fetched_at + FETCH_PAUSE_MAX;
         let reached =
             members.and_then(|it| positions.furthest(place.log().id(), &it.fetchers, now, is_recent));
@@ -155,7 +160,8 @@ impl Reviewer<'_> {
     }
 
     fn limits(&self, group: &GroupListing, topic: &Topic, is_spared: bool) -> Limits {
-        let (settings, is_queue) = (&topic.settings, group.kind == Some(GroupKind::Share));
+        let settings = &topic.settings;
+        let is_queue = group.kind == Some(GroupKind::Share);
         if (is_queue && settings.waits_for_queues) || awaited_groups(&topic.given).any(|it| *it == *group.id)
         {
             return Limits::default();

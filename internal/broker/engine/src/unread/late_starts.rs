@@ -47,7 +47,8 @@ impl Reviewer<'_> {
 
     /// Call it after all groups have excused their members.
     pub(super) fn record_late_starts(&self, topics: &Topics, pass: &Pass) {
-        let (env, now) = (self.broker.env(), self.broker.clock().monotonic());
+        let env = self.broker.env();
+        let now = self.broker.clock().monotonic();
         for topic in topics.all().filter(|_| !pass.late_starts.is_empty()) {
             let mut count = Count::default();
             for log in &topic.partitions {

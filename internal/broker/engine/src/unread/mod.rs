@@ -52,7 +52,8 @@ pub async fn watch_groups(broker: Arc<Broker>, settings: GroupSettings) {
 }
 
 async fn keep_reviewing(broker: &Arc<Broker>, settings: GroupSettings) {
-    let (mut reviewer, reviews) = (Reviewer::new(broker, settings), &broker.env().reviews);
+    let mut reviewer = Reviewer::new(broker, settings);
+    let reviews = &broker.env().reviews;
     reviews.is_working.send_replace(true);
     loop {
         let requests = reviews.requests();
@@ -72,7 +73,8 @@ pub fn note_fetch(
     answers: impl Iterator<Item = Fetched>,
     now: Duration,
 ) {
-    let (env, Consumer { fetcher, connection, .. }) = (broker.env(), consumer);
+    let env = broker.env();
+    let Consumer { fetcher, connection, .. } = consumer;
     let view = env.ownership.may_lag().then(|| env.ownership.view());
     let answers = answers.inspect(|fetched| {
         if let Some(view) = &view {
@@ -89,7 +91,9 @@ pub fn note_start(
     fetcher: Fetcher,
     partitions: impl Iterator<Item = OffsetKey>,
 ) {
-    let (env, topics, key) = (broker.env(), broker.topics(), GroupKey::of(group));
+    let env = broker.env();
+    let topics = broker.topics();
+    let key = GroupKey::of(group);
     let logs = partitions.filter_map(|it| topics.with_id(it.topic)?.partition(it.partition.0));
     let mut starts = env.fetch_positions.starts.lock();
     let room = (env.reviews.positions_max() / 4).saturating_sub(starts.len());
@@ -113,7 +117,8 @@ pub async fn count_losses_at_leaders(broker: &Broker, starts: impl Iterator<Item
 
 /// Call it before a client learns the start of a log.
 pub async fn count_losses_first(broker: &Broker, log: &Arc<dyn Log>) {
-    let (env, start) = (broker.env(), log.bounds().log_start);
+    let env = broker.env();
+    let start = log.bounds().log_start;
     let is_counted = || env.reviews.counted(log.id()) >= start || !env.ownership.leads(log);
     if start.0 <= 0 || !*env.reviews.is_working.borrow() || is_counted() {
         return;
@@ -130,7 +135,8 @@ pub async fn count_losses_first(broker: &Broker, log: &Arc<dyn Log>) {
 
 /// Waits for a review that begins after this call. Tests need it, because their clocks jump.
 pub async fn review_now(broker: &Broker) {
-    let (env, request) = (broker.env(), broker.env().reviews.request());
+    let env = broker.env();
+    let request = broker.env().reviews.request();
     env.metrics.timer.review_due.notify_one();
     let _ = env.reviews.served.subscribe().wait_for(|served| *served >= request).await;
 }

@@ -45,8 +45,10 @@ impl Reviewer<'_> {
         limits: &Limits,
         pass: &mut Pass,
     ) -> Option<(Observed<'p>, Option<i64>)> {
-        let (log, now) = (place.log(), pass.now);
-        let (key, bounds) = (PairKey::of_log(&group.id, log.id()), log.bounds());
+        let log = place.log();
+        let now = pass.now;
+        let key = PairKey::of_log(&group.id, log.id());
+        let bounds = log.bounds();
         let known = self
             .tracked
             .get(&key)
@@ -94,7 +96,8 @@ impl Reviewer<'_> {
         // The deleted records count in the next review if this one has begun before their deletion.
         let counted = pass.deleted.get(&log.id()).map_or(0, |(_, start)| start.0);
         if empty_until < counted {
-            (empty_until, timestamp) = (counted, None);
+            empty_until = counted;
+            timestamp = None;
         }
         let mut skipped = 0;
         if let Some(known) = known.filter(|it| it.basis == Basis::Nothing) {
@@ -103,7 +106,8 @@ impl Reviewer<'_> {
                 self.skipped_to(group, place, from, (known.wait.work() != work).then_some(work)).await
             {
                 skipped = gaps.records(from..to).unsigned_abs();
-                (empty_until, timestamp) = (empty_until.max(to), None);
+                empty_until = empty_until.max(to);
+                timestamp = None;
             }
         }
         // A look numbers the records without the gaps.
@@ -168,7 +172,8 @@ impl Reviewer<'_> {
         skips.retain(|skip| {
             members.as_ref().map_or(new_commit.is_some(), |it| it.fetchers.contains(&skip.fetcher))
         });
-        let (to, Place { topic, partition, .. }) = (skips.iter().map(|it| it.to.0).min()?, place);
+        let to = skips.iter().map(|it| it.to.0).min()?;
+        let Place { topic, partition, .. } = place;
         tracing::info!(
             "group {} has skipped from offset {from} to {to} in {}-{partition}",
             quoted(&group.id),

@@ -125,8 +125,9 @@ pub(super) async fn read(
 }
 
 async fn of_group(broker: &Broker, group: &GroupListing) -> Result<Vec<Place>, StateStoreError> {
-    let (mut rows, topics, mut places) =
-        (offsets_of(broker.env(), &group.id).await?, broker.topics(), Vec::new());
+    let mut rows = offsets_of(broker.env(), &group.id).await?;
+    let topics = broker.topics();
+    let mut places = Vec::new();
     rows.retain(|it| it.offset.0 >= 0);
     for rows in rows.chunk_by(|one, other| one.key.topic == other.key.topic) {
         let Some(topic) = topics.with_id(rows[0].key.topic) else { continue };
@@ -153,7 +154,8 @@ async fn add_positions(broker: &Broker, group: &str, places: &mut Vec<Place>) ->
     // The coordinator reports an unreadable group.
     let stored = stored.and_then(|it| split_interests(&it.row).ok());
     let Some((row, interests)) = stored.filter(|(_, it)| it.has_committed()) else { return Ok(()) };
-    let (topics, at) = (broker.topics(), row.empty_since.unwrap_or(TimestampMs(0)));
+    let topics = broker.topics();
+    let at = row.empty_since.unwrap_or(TimestampMs(0));
     let committed: HashSet<_> = places.iter().map(|it| it.topic.id).collect();
     for topic in interests.names().filter_map(|it| topics.named(it)).filter(|it| !committed.contains(&it.id))
     {
@@ -170,7 +172,8 @@ async fn add_positions(broker: &Broker, group: &str, places: &mut Vec<Place>) ->
 async fn of_queue(broker: &Broker, group: &str) -> Result<Vec<Place>, StateStoreError> {
     let all = broker.queues().progress(group).await?;
     let places = all.into_iter().filter_map(|it| {
-        let (waiting, counts) = (it.in_backoff.unwrap_or(0), it.outcomes.unwrap_or_default());
+        let waiting = it.in_backoff.unwrap_or(0);
+        let counts = it.outcomes.unwrap_or_default();
         // The oldest job may wait for its next attempt. Otherwise it must be finished, or one hung job would hide among quick ones.
         let work = match waiting {
             0 => it.start.0.wrapping_sub_unsigned(counts.deleted),
@@ -192,7 +195,8 @@ fn add_fetches(
     fetches: &Fetches,
 ) {
     let (mut fetchers, subscription) = members.map(|it| (it.fetchers, it.subscription)).unzip();
-    let (fetchers, now) = (fetchers.get_or_insert_default(), broker.clock().monotonic());
+    let fetchers = fetchers.get_or_insert_default();
+    let now = broker.clock().monotonic();
     fetchers.dedup();
     let is_read =
         |topic: &Topic| matches!(&subscription, Some(Subscription::Topics(all)) if all.contains(&topic.name));
@@ -200,7 +204,8 @@ fn add_fetches(
     let late = late.chain(fetches.started.get(&group).into_iter().flatten());
     let earlier = fetches.earlier.get(&group).into_iter().flatten();
     let follow = |(topic, partition, offset): &FetchPosition| {
-        let (log, positions) = (topic.partitions[*partition as usize].id(), &broker.env().fetch_positions);
+        let log = topic.partitions[*partition as usize].id();
+        let positions = &broker.env().fetch_positions;
         let steady = positions.furthest(log, fetchers, now, &|it| it.steady_time() >= fetches.patience);
         steady.map_or(Stand::Fetched(*offset), Stand::Fetching)
     };

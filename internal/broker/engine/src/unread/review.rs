@@ -95,7 +95,8 @@ pub(super) struct Pass {
 
 impl<'a> Reviewer<'a> {
     pub(super) fn new(broker: &'a Broker, settings: GroupSettings) -> Self {
-        let (clock, given) = (broker.clock(), broker.settings().given(PATIENCE_SETTING).cloned());
+        let clock = broker.clock();
+        let given = broker.settings().given(PATIENCE_SETTING).cloned();
         Self {
             broker,
             settings,
@@ -125,7 +126,8 @@ impl<'a> Reviewer<'a> {
 
     /// Returns whether it has succeeded. After a failure, the conditions stay as they are.
     pub(super) async fn review(&mut self) -> bool {
-        let (env, began) = (self.broker.env(), self.broker.clock().monotonic());
+        let env = self.broker.env();
+        let began = self.broker.clock().monotonic();
         let mut pass = Pass { now: self.origin_ms + began.as_millis() as i64, ..Pass::default() };
         env.reviews.are_holds_outdated.store(false, Ordering::Release);
         let result = self.review_groups(&mut pass).await;
@@ -161,7 +163,8 @@ impl<'a> Reviewer<'a> {
     }
 
     async fn review_groups(&mut self, pass: &mut Pass) -> Result<(), StateStoreError> {
-        let (broker, mut last) = (self.broker, None::<Arc<str>>);
+        let broker = self.broker;
+        let mut last = None::<Arc<str>>;
         self.bounds = self.bounds_checksum();
         // Another broker may have counted a loss, or stored a fault, before it handed over a partition.
         let _ = broker.env().notebook.synchronize().await;
@@ -203,7 +206,8 @@ impl<'a> Reviewer<'a> {
 
     /// Notes the deletions before any offset is read. A later deletion belongs to the next review.
     fn look_at_logs(&self, topics: &Topics, pass: &mut Pass) {
-        let (env, settings) = (self.broker.env(), self.broker.settings());
+        let env = self.broker.env();
+        let settings = self.broker.settings();
         for topic in topics.all() {
             let mut taken = 0;
             for log in &topic.partitions {
@@ -246,7 +250,8 @@ impl<'a> Reviewer<'a> {
 
     /// A client is late if it has not reached the end that the last review saw. This forgets the positions that no member can have.
     fn fetches(&self, topics: &Topics) -> Fetches {
-        let (env, now) = (self.broker.env(), self.broker.clock().monotonic());
+        let env = self.broker.env();
+        let now = self.broker.clock().monotonic();
         let mut fetches =
             Fetches { patience: Duration::from_millis(self.patience_ms as u64), ..Fetches::default() };
         let earlier: HashMap<_, _> = (env.notebook.pages().faults.iter().chain(&self.tracked))
@@ -279,8 +284,8 @@ impl<'a> Reviewer<'a> {
         let is_crowded = positions.len() * POSITION_BYTES > env.reviews.bytes_max / 8;
         positions.retain(|(log, fetcher), position| {
             let Some((topic, partition, bounds)) = logs.get(log) else { return !wanted.contains(log) };
-            let (offset, end) =
-                (position.offset(now), mem::replace(&mut position.reviewed_end, bounds.last_stable));
+            let offset = position.offset(now);
+            let end = mem::replace(&mut position.reviewed_end, bounds.last_stable);
             let idle_ms = (now - position.fetched_at.min(now)).as_millis() as i64;
             let late = offset.filter(|it| *it < end.max(bounds.log_start));
             if let Some(offset) = late {
@@ -294,7 +299,8 @@ impl<'a> Reviewer<'a> {
     }
 
     fn finish(&mut self, mut pass: Pass) {
-        let (env, topics) = (self.broker.env(), self.broker.topics());
+        let env = self.broker.env();
+        let topics = self.broker.topics();
         self.record_late_starts(&topics, &pass);
         self.tracked.retain(|key, _| pass.seen.contains(key));
         self.tracked.shrink_to(2 * self.tracked.len());
@@ -316,8 +322,9 @@ impl<'a> Reviewer<'a> {
 
     /// Brings the notebook's entries about this broker's logs up to date, and removes those that are too old.
     fn changes(&mut self, pass: &Pass, topics: &Topics) -> Vec<Change> {
-        let (pages, wall, mut changes) =
-            (self.broker.env().notebook.pages(), self.broker.clock().wall().0, Vec::new());
+        let pages = self.broker.env().notebook.pages();
+        let wall = self.broker.clock().wall().0;
+        let mut changes = Vec::new();
         for log in &pass.overtaken {
             let start = pass.deleted.get(log).map(|(_, start)| start.0);
             changes.extend(
@@ -352,7 +359,8 @@ impl<'a> Reviewer<'a> {
     }
 
     fn bounds_checksum(&self) -> i64 {
-        let (topics, version) = (self.broker.topics(), self.broker.ownership().view().versions.settings);
+        let topics = self.broker.topics();
+        let version = self.broker.ownership().view().versions.settings;
         let bounds =
             topics.all().filter(|it| !it.is_internal).flat_map(|it| &it.partitions).map(|log| log.bounds());
         bounds.fold(version as i64, |sum, it| {

@@ -102,11 +102,13 @@ impl Workers {
         wait: Duration,
     ) -> Result<Option<Received>, WorkError> {
         let source = Source { group: group.into(), topic_id: u128::from_be_bytes(topic.id.0) };
-        let (arrival, deadline) = (self.arrivals.get(), Instant::now() + wait);
+        let arrival = self.arrivals.get();
+        let deadline = Instant::now() + wait;
         self.arrivals.set(arrival.wrapping_add(1));
         if wait < SHORT_WAIT {
             let (sender, found) = oneshot::channel();
-            let (this, source) = (self.clone(), source.clone());
+            let this = self.clone();
+            let source = source.clone();
             // A cancelled take would leave its jobs locked.
             spawn_local(async move { drop(sender.send(this.ask_each_leader(source, jobs_max).await)) });
             let found = found.await.map_err(|_| stopping())?;
@@ -115,7 +117,8 @@ impl Workers {
             }
         }
         let list = self.lists.borrow_mut().entry(source.clone()).or_default().clone();
-        let ((sender, outcome), _listed) = (oneshot::channel(), Listed(list.clone(), arrival));
+        let (sender, outcome) = oneshot::channel();
+        let _listed = Listed(list.clone(), arrival);
         list.workers.borrow_mut().insert(arrival, (jobs_max, sender));
         list.has_grown.notify_waiters();
         self.start_tasks(&source, &list);
@@ -185,7 +188,8 @@ impl Workers {
         if self.is_stopping.get() {
             return Err(stopping());
         }
-        let (topic, view) = (source.topic(&self.leader.catalog)?, self.leader.env.ownership.view());
+        let topic = source.topic(&self.leader.catalog)?;
+        let view = self.leader.env.ownership.view();
         Ok(topic.partitions.iter().map(|log| view.leader(Shard::of_log(log.id())).node).collect())
     }
 
@@ -271,7 +275,8 @@ impl Workers {
         source: Source,
         jobs_max: u16,
     ) -> Result<Option<Received>, WorkError> {
-        let (leaders, mut result) = (Vec::from_iter(self.leaders(&source)?), Ok(None));
+        let leaders = Vec::from_iter(self.leaders(&source)?);
+        let mut result = Ok(None);
         let (earlier, later) =
             leaders.split_at(self.leader.env.random.next_u64() as usize % leaders.len().max(1));
         for leader in later.iter().chain(earlier) {
@@ -291,7 +296,8 @@ impl Workers {
         source: &Source,
         wanted: Vec<u16>,
     ) -> Result<(Vec<Received>, bool), WorkError> {
-        let (budget, mut memory) = (&self.leader.env.memory, self.reserve().await?);
+        let budget = &self.leader.env.memory;
+        let mut memory = self.reserve().await?;
         if leader != Some(self.leader.env.settings().node_id) {
             // Calls have their own memory, and a silent broker must not block that of responses.
             memory.shrink(0);
@@ -312,7 +318,8 @@ impl Workers {
 
     /// Polls for the memory of a take. In the budget's own queue, it would delay Kafka's clients.
     async fn reserve(&self) -> Result<Reservation, WorkError> {
-        let (budget, deadline) = (&self.leader.env.memory, Instant::now() + SHORT_WAIT);
+        let budget = &self.leader.env.memory;
+        let deadline = Instant::now() + SHORT_WAIT;
         while Instant::now() < deadline {
             if budget.spare() >= TAKE_BYTES
                 && let Some(mut memory) = budget.try_reserve(TAKE_BYTES)

@@ -111,7 +111,8 @@ impl Leader {
 
     /// Closes the queues that workers have left, and notes the workers that hold jobs. Returns whether any stay open.
     pub(super) fn close_unused(&self) -> bool {
-        let (mut sources, now) = (self.sources.borrow_mut(), Instant::now());
+        let mut sources = self.sources.borrow_mut();
+        let now = Instant::now();
         sources.retain(|_, it| {
             if it.unsettled.get() > 0 && now < it.present_until.get() {
                 self.queues.note_http_workers(&it.group, CHECK_INTERVAL);
@@ -158,7 +159,9 @@ impl Leader {
 
     async fn open_queues(&self, open: &OpenSource, topic: &Topic, waiter: &Arc<Notify>) -> Opened {
         let versions = self.stored_versions(open, topic).await;
-        let (mut queues, mut unread, mut failure) = (Vec::new(), Vec::new(), None);
+        let mut queues = Vec::new();
+        let mut unread = Vec::new();
+        let mut failure = None;
         for (index, log) in (0..).zip(&topic.partitions) {
             let known = open.partitions.borrow().get(&index).cloned();
             if !self.env.ownership.leads(log) {
@@ -225,7 +228,8 @@ impl Leader {
     }
 
     async fn await_jobs(&self, source: &Source, open: &OpenSource) -> Result<LeaderAnswer, WorkError> {
-        let (waiter, deadline) = (Arc::new(Notify::new()), Instant::now() + AWAIT_MAX);
+        let waiter = Arc::new(Notify::new());
+        let deadline = Instant::now() + AWAIT_MAX;
         while Instant::now() < deadline {
             let topic = source.topic(&self.catalog)?;
             let _memory = self.reserve(source, &topic)?;
@@ -255,10 +259,14 @@ impl Leader {
         is_for_peer: bool,
     ) -> Result<LeaderAnswer, WorkError> {
         let (queues, mut failure) = self.open_queues(open, topic, &Arc::default()).await;
-        let (mut all, mut bytes, start) = (Vec::new(), 0, Instant::now());
+        let mut all = Vec::new();
+        let mut bytes = 0;
+        let start = Instant::now();
         // One read serves many workers, unless a job must be delivered alone.
         while let unserved @ [_, ..] = &wanted[all.len()..] {
-            let (holder, mut jobs, mut has_given_way) = (self.queues.new_holder(), Vec::new(), false);
+            let holder = self.queues.new_holder();
+            let mut jobs = Vec::new();
+            let mut has_given_way = false;
             let mut asked = QueueRequest {
                 holder,
                 records: unserved.iter().copied().map(i64::from).sum(),
@@ -273,7 +281,9 @@ impl Leader {
                 if asked.records <= 0 || bytes >= TAKE_BYTES || bytes > 0 && start.elapsed() > TAKE_TIME_MAX {
                     break;
                 }
-                let (render, name, partition) = (self.render, topic.name.clone(), *partition);
+                let render = self.render;
+                let name = topic.name.clone();
+                let partition = *partition;
                 let taken =
                     match queue.take_jobs(&mut asked, move |record| render(&name, partition, record)).await {
                         Ok(taken) => taken,
@@ -323,7 +333,8 @@ impl Leader {
             open.rivalry.update(|it| it.filter(|_| !is_last));
             return false;
         }
-        let (lock, now) = (self.env.live_settings.queue_settings(&open.group).rules.lock, Instant::now());
+        let lock = self.env.live_settings.queue_settings(&open.group).rules.lock;
+        let now = Instant::now();
         let lasting = open.rivalry.get().filter(|(_, latest)| now < *latest + lock * GIVING_WAY_LOCKS);
         let since = lasting.map_or(now, |(since, _)| since);
         open.rivalry.set(Some((since, now)));
@@ -334,7 +345,8 @@ impl Leader {
         if text.len() + text.bytes().filter(|it| matches!(it, b'"' | b'\\')).count() <= PASSED_BYTES_MAX {
             return Ok(());
         }
-        let (log, me) = (queue.log().name(), self.env.settings().node_id);
+        let log = queue.log().name();
+        let me = self.env.settings().node_id;
         let why = format!(
             "the job at offset {offset} is too large to pass on; only the workers of broker {me} can get it"
         );
@@ -358,8 +370,9 @@ impl Leader {
         }
         let partition = open.partitions.borrow().get(&lock.partition).cloned();
         let Some(Partition::Open(queue)) = partition else { return Err(WorkError::Stale) };
-        let (holder, offsets, time) =
-            (Holder(lock.holder), lock.offset..lock.offset + 1, verdict.chosen_time());
+        let holder = Holder(lock.holder);
+        let offsets = lock.offset..lock.offset + 1;
+        let time = verdict.chosen_time();
         let outcome = match verdict {
             Verdict::Accept => Some(Outcome::Accept),
             Verdict::Release(_) => Some(Outcome::Release),

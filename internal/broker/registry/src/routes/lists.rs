@@ -69,8 +69,10 @@ impl Request<'_> {
     }
 
     pub(super) fn list_versions(&self, name: &str) -> Answer {
-        let (subject, is_listed) = (self.subject(Action::Read, name)?, self.deletion_filter());
-        let (negates, index) = (self.flag("deletedAsNegative"), self.registry.index());
+        let subject = self.subject(Action::Read, name)?;
+        let is_listed = self.deletion_filter();
+        let negates = self.flag("deletedAsNegative");
+        let index = self.registry.index();
         index.version(&subject, LATEST, negates || is_listed(true))?;
         self.list(
             &mut index
@@ -82,7 +84,9 @@ impl Request<'_> {
 
     /// `summary=true` is Ottla's own parameter. It describes each subject, for the console and the command line.
     pub(super) async fn list_subjects(&self) -> Answer {
-        let (mut page, is_listed, is_summary) = (self.page()?, self.deletion_filter(), self.flag("summary"));
+        let mut page = self.page()?;
+        let is_listed = self.deletion_filter();
+        let is_summary = self.flag("summary");
         let (_listing, mut after) = (self.registry.listing.lock().await, None);
         while page.to_take > 0
             && let Some(subjects) = self.next_subjects(&mut after).await
@@ -110,8 +114,9 @@ impl Request<'_> {
     }
 
     pub(super) async fn list_schemas(&self) -> Answer {
-        let (mut page, with_deleted, is_latest_only) =
-            (self.page()?, self.flag("deleted"), self.flag("latestOnly"));
+        let mut page = self.page()?;
+        let with_deleted = self.flag("deleted");
+        let is_latest_only = self.flag("latestOnly");
         let rule_type = self.parameter("ruleType");
         let (_listing, mut after) = (self.registry.listing.lock().await, None);
         while page.to_take > 0
@@ -151,7 +156,8 @@ impl Request<'_> {
     /// Some more subjects that begin with `subjectPrefix` and contain `search`, which is Ottla's own parameter. `None` at the end.
     async fn next_subjects(&self, after: &mut Option<Arc<str>>) -> Option<Vec<Arc<str>>> {
         yield_now().await;
-        let (prefix, search) = (self.parameter("subjectPrefix"), self.parameter("search").to_lowercase());
+        let prefix = self.parameter("subjectPrefix");
+        let search = self.parameter("search").to_lowercase();
         let prefix =
             [DEFAULT_CONTEXT, ALL_CONTEXTS].iter().find_map(|it| prefix.strip_prefix(it)).unwrap_or(&prefix);
         let index = self.registry.index();
@@ -169,7 +175,8 @@ impl Request<'_> {
 
     /// Tells from an item's deletion whether the item is listed. Python's client writes `deleted_only`.
     fn deletion_filter(&self) -> impl Fn(bool) -> bool + use<> {
-        let (only, also) = (self.flag("deletedOnly") || self.flag("deleted_only"), self.flag("deleted"));
+        let only = self.flag("deletedOnly") || self.flag("deleted_only");
+        let also = self.flag("deleted");
         move |is_deleted| if only { is_deleted } else { also || !is_deleted }
     }
 

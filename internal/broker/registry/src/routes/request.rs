@@ -101,7 +101,8 @@ impl Request<'_> {
         let contract = |json: Option<&RawValue>| {
             json.map(|it| small_object(it.get().as_bytes()).map(Value::from)).transpose()
         };
-        let (metadata, rule_set) = (contract(body.metadata)?, contract(body.rule_set)?);
+        let metadata = contract(body.metadata)?;
+        let rule_set = contract(body.rule_set)?;
         let schema = match body.schema.filter(|text| !text.is_empty()) {
             Some(text) if text.len() > SCHEMA_BYTES_MAX => {
                 return Err(invalid(&format!("it has more than {SCHEMA_BYTES_MAX} bytes")));

@@ -106,7 +106,8 @@ impl Request<'_> {
     }
 
     fn visible_uses(&self, id: i32) -> Vec<(Arc<str>, i32)> {
-        let (with_deleted, index) = (self.flag("deleted"), self.registry.index());
+        let with_deleted = self.flag("deleted");
+        let index = self.registry.index();
         let uses = index.uses(id, "").filter(|(_, it)| with_deleted || !it.is_deleted);
         let mut uses = Vec::from_iter(uses.map(|(subject, it)| (subject.clone(), it.number)));
         drop(index);
@@ -145,7 +146,8 @@ impl Request<'_> {
     /// The caller must be allowed to read each direct and indirect reference. The parser has limited their number.
     async fn resolved(&self, id: i32) -> Result<Option<String>, Error> {
         let definition = self.registry.definition(id).await?;
-        let (mut pending, mut seen) = (vec![id], BTreeSet::new());
+        let mut pending = vec![id];
+        let mut seen = BTreeSet::new();
         while let Some(id) = pending.pop() {
             for reference in &self.registry.schema(id).await?.references {
                 let id = self.registry.referenced_id(reference)?;

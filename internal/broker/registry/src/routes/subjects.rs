@@ -44,7 +44,8 @@ impl Request<'_> {
 
     /// Any schema may be the first of a subject.
     pub(super) async fn test(&self, name: &str, number: Option<&str>) -> Answer {
-        let (registry, submission) = (self.registry, self.submission(Action::Read, name).await?);
+        let registry = self.registry;
+        let submission = self.submission(Action::Read, name).await?;
         let subject = &submission.subject;
         let only = match number.map(version_number).transpose()? {
             None => None,
@@ -76,7 +77,8 @@ impl Request<'_> {
     }
 
     pub(super) async fn delete(&self, name: &str, number: Option<&str>) -> Answer {
-        let (subject, is_permanent) = (self.subject(Action::Delete, name)?, self.flag("permanent"));
+        let subject = self.subject(Action::Delete, name)?;
+        let is_permanent = self.flag("permanent");
         let number = number.map(version_number).transpose()?;
         let plan = |index: &Index| match number {
             Some(number) => deletion::of_version(index, &subject, number, is_permanent),
@@ -105,7 +107,8 @@ impl Request<'_> {
 
     pub(super) fn referrers(&self, name: &str, number: &str) -> Answer {
         let (subject, version) = self.version(name, number)?;
-        let (with_deleted, index) = (self.flag("deleted"), self.registry.index());
+        let with_deleted = self.flag("deleted");
+        let index = self.registry.index();
         let referrers = index.referrers(&subject).filter(|it| it.1 == version.number).map(|it| it.0);
         let mut ids = Vec::from_iter(
             referrers.filter(|id| index.uses(*id, "").any(|(_, it)| with_deleted || !it.is_deleted)),

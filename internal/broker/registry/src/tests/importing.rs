@@ -48,8 +48,8 @@ fn the_stored_rows_never_change() {
     api.set("/config/a", "compatibility", "FULL");
     let rows = api.runtime.block_on(api.storage.schemas().schema_rows(0, 9)).unwrap();
     let heads = Value::from_iter(rows.into_iter().map(|it| it.head.unwrap().parse::<Value>().unwrap()));
-    let (guid, fingerprint) =
-        ("ef524ea1-b91e-7317-3d93-8ade36c1db32", "2fd2e6f8-faab-48a9-78d6-61cdcad27ea3");
+    let guid = "ef524ea1-b91e-7317-3d93-8ade36c1db32";
+    let fingerprint = "2fd2e6f8-faab-48a9-78d6-61cdcad27ea3";
     let schema =
         json!({"format": "AVRO", "guid": guid, "fingerprint": fingerprint, "normalized": fingerprint});
     assert_eq!(

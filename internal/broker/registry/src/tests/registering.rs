@@ -236,7 +236,8 @@ fn little_memory_refuses_only_a_heavy_schema_that_is_new() {
 #[test]
 fn a_burst_after_a_restore_gets_no_id_of_a_restore_one_second_later() {
     use ottla_storage::{Clock, SchemaChange, SchemaKey, SystemClock};
-    let (api, mut now) = (Api::new(), SystemClock::new().wall());
+    let api = Api::new();
+    let mut now = SystemClock::new().wall();
     let first = SchemaChange::skipping_ids(0, Some(now)).unwrap();
     api.runtime.block_on(api.storage.schemas().change_schemas(0, vec![first])).unwrap();
     let api = api.reopened();

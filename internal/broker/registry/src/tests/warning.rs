@@ -17,7 +17,8 @@ fn assert_warns(answer: &Value, part: &str) {
 
 #[test]
 fn a_flaw_stops_only_a_schema_that_is_new_to_the_registry() {
-    let (api, flawed) = (Api::new(), with_field(json!({"type": "string", "default": null})));
+    let api = Api::new();
+    let flawed = with_field(json!({"type": "string", "default": null}));
     assert_eq!(api.add("s", &flawed), Err(42201));
     assert_eq!(api.post("/compatibility/subjects/s/versions", &flawed), Err(42201));
     api.send("PUT /config", &json!({"validateNewSchemas": false}));
@@ -72,7 +73,8 @@ fn the_answer_names_what_has_no_effect() {
         assert_warns(&api.send("POST /subjects/s/versions?warnings=true", &record("a")), field);
         assert_eq!(api.ask("GET /config").get("warnings"), None);
     }
-    let (api, tagged) = (Api::new(), with(record("a"), json!({"schemaTagsToAdd": [{"tags": ["PII"]}]})));
+    let api = Api::new();
+    let tagged = with(record("a"), json!({"schemaTagsToAdd": [{"tags": ["PII"]}]}));
     assert_warns(&api.send("POST /subjects/s/versions", &tagged), "tags");
     assert_warns(&api.ask("GET /schemas/ids/1?findTags=PII"), "findTags");
     assert_warns(&api.ask("GET /schemas/ids/1?format=ignore_extensions"), "format");

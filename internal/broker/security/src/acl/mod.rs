@@ -412,7 +412,8 @@ impl Acls {
         if let Some(flaw) = flaw {
             self.flaws.insert(acl.clone(), flaw);
         }
-        let (rule, text_bytes) = (self.rule(&acl), acl.text_bytes());
+        let rule = self.rule(&acl);
+        let text_bytes = acl.text_bytes();
         let Acl { kind, pattern, name, .. } = acl;
         let of_kind = &mut self.kinds[kind as usize];
         if pattern == Pattern::Prefixed && !of_kind.prefixed.contains_key(&name) {
@@ -559,7 +560,9 @@ impl Acls {
         kind: ResourceKind,
         names: &[impl AsRef<str>],
     ) -> bool {
-        let (requester, mut is_allowed, mut is_named) = (Requester::new(client), false, false);
+        let requester = Requester::new(client);
+        let mut is_allowed = false;
+        let mut is_named = false;
         let of_kind = &self.kinds[kind as usize];
         let is_denied_any =
             || of_kind.all().any(|it| it.decides(&requester, operation) == Some(Permission::Deny));
@@ -594,7 +597,8 @@ impl Acls {
         if policy.allows_without_acl || policy.super_users.contains(client.principal) {
             return true;
         }
-        let (of_kind, requester) = (&self.kinds[kind as usize], Requester::new(client));
+        let of_kind = &self.kinds[kind as usize];
+        let requester = Requester::new(client);
         let decides = |rules: &BTreeSet<Rule>, wanted| {
             rules.iter().any(|rule| rule.decides(&requester, operation) == Some(wanted))
         };

@@ -67,7 +67,8 @@ impl Setting {
     /// Finds a setting by its name or an alias.
     pub fn find(table: &'static [Setting], name: &str) -> Option<&'static Setting> {
         // A start looks up many names. In a debug build, iterators make that much slower.
-        let (mut rest, len) = (table, name.len());
+        let mut rest = table;
+        let len = name.len();
         while let [setting, others @ ..] = rest {
             if setting.name.len() == len && setting.name == name {
                 return Some(setting);

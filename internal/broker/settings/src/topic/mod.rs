@@ -244,7 +244,8 @@ impl TopicSettings {
 
     /// A schedule would pass each letter on at once, so a record that always fails could circle for ever.
     fn refuse_scheduled_letters(&self) -> Result<(), SettingError> {
-        let (name, other) = (SCHEDULE_TARGET, DEAD_LETTERS_ENABLE);
+        let name = SCHEDULE_TARGET;
+        let other = DEAD_LETTERS_ENABLE;
         match (self.given(name), self.given(other)) {
             (Some(Value::Text(target)), Some(Value::Boolean(true))) if !target.is_empty() => {
                 let demand = format!("a topic with {other}=true cannot have a schedule");
@@ -255,9 +256,11 @@ impl TopicSettings {
     }
 
     fn compare_lags(&self) -> Result<(), SettingError> {
-        let (lesser, greater) = ("min.compaction.lag.ms", "max.compaction.lag.ms");
+        let lesser = "min.compaction.lag.ms";
+        let greater = "max.compaction.lag.ms";
         let values = Resolved { topic: self, broker: &BrokerSettings::default() };
-        let (lesser_value, greater_value) = (values.number(lesser), values.number(greater));
+        let lesser_value = values.number(lesser);
+        let greater_value = values.number(greater);
         if lesser_value > greater_value {
             return Err(SettingError::Conflict { lesser, lesser_value, greater, greater_value });
         }

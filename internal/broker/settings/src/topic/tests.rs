@@ -79,7 +79,8 @@ fn values_of_kafka_3_are_shown_as_given_and_make_no_tiny_segments() {
         ("segment.bytes", "14"),
         ("segment.index.bytes", "0"),
     ];
-    let (own, broker) = (topic(&given), broker(&[("log.segment.bytes", "1000")]));
+    let own = topic(&given);
+    let broker = broker(&[("log.segment.bytes", "1000")]);
     for (name, text) in given {
         let shown = crate::describe_topic(&own, &broker).find(|it| it.name == name).unwrap();
         assert_eq!(shown.value.as_deref(), Some(text), "{name}");
@@ -89,7 +90,8 @@ fn values_of_kafka_3_are_shown_as_given_and_make_no_tiny_segments() {
 
 #[test]
 fn the_timestamp_difference_limits_each_direction_that_has_no_limit_of_its_own() {
-    let (day, unlimited) = ((TIMESTAMP_DIFFERENCE, "86400000"), &*i64::MAX.to_string());
+    let day = (TIMESTAMP_DIFFERENCE, "86400000");
+    let unlimited = &*i64::MAX.to_string();
     let for_all = ("log.message.timestamp.difference.max.ms", "7");
     for (of_topic, of_broker, expected) in [
         (&[day][..], &[][..], [86_400_000; 2]),
@@ -228,8 +230,10 @@ fn the_codec_has_the_level_of_its_own_setting() {
 
 #[test]
 fn tiering_needs_a_bucket_and_ends_only_on_purpose() {
-    let (on, off) = ((TIERING_ENABLE, "true"), (TIERING_ENABLE, "false"));
-    let (deleting, keeping) = ((DELETE_ON_DISABLE, "true"), (DELETE_ON_DISABLE, "false"));
+    let on = (TIERING_ENABLE, "true");
+    let off = (TIERING_ENABLE, "false");
+    let deleting = (DELETE_ON_DISABLE, "true");
+    let keeping = (DELETE_ON_DISABLE, "false");
     for (old, new, has_bucket, expected) in [
         (&[][..], &[on][..], true, Ok(false)),
         (&[], &[on], false, Err("--bucket")),

@@ -62,7 +62,8 @@ pub(super) fn names_any<R: ByTopic>(frame: &RequestFrame, selection: &Selection)
 }
 
 pub(super) fn refuse<R: ByTopic>(frame: &RequestFrame, refusals: &Refusals) -> Result<Plan, Unreadable> {
-    let (mut request, mut refused) = (frame.request::<R>()?, Vec::new());
+    let mut request = frame.request::<R>()?;
+    let mut refused = Vec::new();
     for (code, selection) in refusals {
         for topic in std::mem::take(request.asked()) {
             let (selected, rest) = split::<R>(&topic, selection);
@@ -116,7 +117,8 @@ pub(super) fn refuse_metadata(
         for topic in &mut response.topics {
             let key = (topic.name.as_deref().unwrap_or_default(), topic.topic_id);
             if selection.has(key, None) {
-                (topic.error_code, topic.partitions) = (code, Vec::new());
+                topic.error_code = code;
+                topic.partitions = Vec::new();
             }
             for partition in
                 topic.partitions.iter_mut().filter(|it| selection.has(key, Some(it.partition_index)))

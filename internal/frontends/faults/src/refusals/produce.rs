@@ -57,7 +57,8 @@ pub(super) fn plan(
     refusals: &Refusals,
     first_batches: &mut FirstBatches,
 ) -> Result<Plan, Unreadable> {
-    let (mut request, mut refused) = (frame.request::<ProduceRequest>()?, Vec::new());
+    let mut request = frame.request::<ProduceRequest>()?;
+    let mut refused = Vec::new();
     for TopicProduceData { name, topic_id, partition_data, .. } in &mut request.topic_data {
         let mut partition_responses = Vec::new();
         partition_data.retain(|partition| {
@@ -67,7 +68,8 @@ pub(super) fn plan(
             code.is_none()
         });
         if !partition_responses.is_empty() {
-            let (name, topic_id) = (name.clone(), *topic_id);
+            let name = name.clone();
+            let topic_id = *topic_id;
             refused.push(TopicProduceResponse { name, topic_id, partition_responses, ..Default::default() });
         }
     }

@@ -22,7 +22,8 @@ const FAILURES_MIN: u32 = 3;
 pub(super) async fn run(services: Weak<Services>, alerts: Rc<Alerts>) {
     let Some(receiver) = &alerts.config.heartbeat else { return };
     // The first call waits too, so a broker that crashes after each start does not look alive.
-    let (mut ticks, mut failures) = (interval_at(Instant::now() + INTERVAL, INTERVAL), 0_u32);
+    let mut ticks = interval_at(Instant::now() + INTERVAL, INTERVAL);
+    let mut failures = 0_u32;
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;

@@ -48,7 +48,8 @@ pub(crate) fn start(services: &Rc<Services>) {
 }
 
 async fn answer_tests(alerts: Rc<Alerts>, mut tests: mpsc::Receiver<oneshot::Sender<Value>>) {
-    let (config, warnings) = (&alerts.config, alerts.config.warnings());
+    let config = &alerts.config;
+    let warnings = alerts.config.warnings();
     let outcome = |setting: &str, result: Result<(), Refusal>| json!({ "setting": setting, "error": result.err().map(|it| it.why) });
     while let Some(answer) = tests.recv().await {
         let (alert, heartbeat) = tokio::join!(

@@ -48,7 +48,8 @@ pub(super) async fn collect(services: &Services) -> Report {
 }
 
 async fn own_report(services: &Services) -> Report {
-    let (broker, config) = (services.broker(), &services.alerts.config);
+    let broker = services.broker();
+    let config = &services.alerts.config;
     // Both raise their conditions themselves.
     let _ = tokio::join!(broker.monitor().measure(), status::check_network(services));
     let node = broker.capabilities().moves_shards.then(|| broker.settings().node_id);
@@ -58,7 +59,8 @@ async fn own_report(services: &Services) -> Report {
         report.unknown_codes.push(DISK_FILLING.code.into());
     }
     for condition in broker.monitor().health(&|_, _| true).conditions {
-        let (cause, is_note) = (condition.cause, condition.cause.severity == Severity::Note);
+        let cause = condition.cause;
+        let is_note = condition.cause.severity == Severity::Note;
         if (is_note && !continues_faults(cause.code)) || cause.code == ALERTS_FAIL.code {
             continue;
         }

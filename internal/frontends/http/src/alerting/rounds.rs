@@ -53,7 +53,8 @@ pub(super) async fn run(services: Weak<Services>, alerts: Rc<Alerts>) {
         }
         sleep(INTERVAL).await;
         let Some(running) = services.upgrade() else { return };
-        let (broker, conditions) = (running.broker(), running.broker().conditions().clone());
+        let broker = running.broker();
+        let conditions = running.broker().conditions().clone();
         let is_in_touch = broker.ownership().is_in_touch();
         if !turn.is_sender(broker, &alerts, is_in_touch) {
             conditions.clear(&ALERTS_FAIL, "");
@@ -61,7 +62,8 @@ pub(super) async fn run(services: Weak<Services>, alerts: Rc<Alerts>) {
             continue;
         }
         alerts.ledger.borrow_mut().address_to(&receiver.url);
-        let (report, now) = (collect(&running).await, broker.clock().wall().0);
+        let report = collect(&running).await;
+        let now = broker.clock().wall().0;
         let changes = {
             let mut ledger = alerts.ledger.borrow_mut();
             if is_in_touch {

@@ -23,7 +23,8 @@ pub struct StopCause {
 }
 
 pub(crate) async fn report_stop(services: &Services, cause: StopCause) {
-    let (alerts, broker) = (&services.alerts, services.broker());
+    let alerts = &services.alerts;
+    let broker = services.broker();
     if !broker.capabilities().moves_shards {
         let ledger = alerts.ledger.borrow().clone();
         let last =

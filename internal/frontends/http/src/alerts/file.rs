@@ -62,7 +62,8 @@ impl LedgerFile {
         if self.writing.is_some() || self.written.replace(ledger.summary()) == Some(ledger.summary()) {
             return;
         }
-        let (path, mut bytes) = (self.path.clone(), serde_json::to_vec(ledger).unwrap_or_default());
+        let path = self.path.clone();
+        let mut bytes = serde_json::to_vec(ledger).unwrap_or_default();
         self.writing = Some(spawn_blocking(move || {
             let file = File::options().write(true).create(true).truncate(false).mode(0o600).open(path)?;
             bytes.resize(bytes.len().next_multiple_of(PADDED_BYTES), b' ');

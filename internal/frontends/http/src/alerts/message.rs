@@ -95,7 +95,8 @@ impl Format {
     fn text(self, title: &str, sections: &[Section<'_>]) -> String {
         let mut parts = Vec::from_iter((self != Self::Ntfy).then(|| self.escaped(title)));
         parts.extend(sections.is_empty().then(|| TEST.into()));
-        let (first, mut room) = (parts.len(), self.bytes_max() - LEFT_OUT.len() - parts.concat().len() - 4);
+        let first = parts.len();
+        let mut room = self.bytes_max() - LEFT_OUT.len() - parts.concat().len() - 4;
         for section in sections {
             let line = self.escaped(&headline(section));
             let Some(rest) = room.checked_sub(line.len() + 2) else { break };

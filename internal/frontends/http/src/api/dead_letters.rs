@@ -49,7 +49,8 @@ pub(crate) async fn list(mut request: Request) -> Answer {
     let has_paging = from.is_some() || !request.is_part();
     let from = from.unwrap_or_default();
     request.query = Query::parse(&format!("from={}:{}", from.0, from.1));
-    let (broker, group) = (request.broker(), &request.names[0]);
+    let broker = request.broker();
+    let group = &request.names[0];
     request.check(Operation::Describe, ResourceKind::Group, group)?;
     let letters = broker.delivery().letter_topic(group);
     let name = letters.as_ref().map(|it| &it.name);
@@ -124,7 +125,9 @@ pub(crate) fn discard(request: Request) -> impl Future<Output = Answer> {
 
 async fn handle(request: Request, discards: bool) -> Answer {
     complete(Box::pin(async move {
-        let (services, broker, group) = (&request.services, request.broker(), &request.names[0]);
+        let services = &request.services;
+        let broker = request.broker();
+        let group = &request.names[0];
         let (operation, change) = LetterChoice::permission_and_change(discards);
         request.check(operation, ResourceKind::Group, group)?;
         let Chosen { letters, all, dry_run, bounds, other_groups } =
@@ -169,7 +172,8 @@ async fn handle(request: Request, discards: bool) -> Answer {
         let mut nodes = Peers::of(broker).other_leaders(slice::from_ref(&topic));
         nodes.retain(|node| missing.brokers().all(|(silent, _)| silent != *node));
         let asking = forward::parts_of::<ResendPart>(&request, &nodes, forward::WORK_PATIENCE);
-        let (own, others) = (own.await, asking.await);
+        let own = own.await;
+        let others = asking.await;
         let ResendPart { partitions, sent, discarded, skipped, has_more, error } =
             others.parts.into_iter().map(|(_, part)| part).fold(own, ResendPart::join);
         if sent > 0 || discarded > 0 || skipped > 0 || !others.missing.is_empty() {

@@ -18,14 +18,18 @@ const TOPICS_MAX: usize = 200;
 
 pub(crate) async fn list(request: Request) -> Answer {
     request.check(Operation::Describe, ResourceKind::Cluster, CLUSTER)?;
-    let (broker, query) = (request.broker(), &request.query);
-    let (all, topics, now) = (deleted_topics(broker), broker.topics(), broker.clock().wall());
+    let broker = request.broker();
+    let query = &request.query;
+    let all = deleted_topics(broker);
+    let topics = broker.topics();
+    let now = broker.clock().wall();
     let found = all.iter().enumerate().filter(|(_, it)| {
         !it.is_restored && query.finds(&it.name) && request.sees(ResourceKind::Topic, &it.name)
     });
     let mut listing = ranked(query, found.map(|(at, _)| (0, "", at)).collect(), &|at| {
         let topic @ DeletedTopic { name, deleted_at, restorable_until, .. } = &all[at];
-        let (present, is_latest) = (topics.named(name), all[..at].iter().all(|it| it.name != *name));
+        let present = topics.named(name);
+        let is_latest = all[..at].iter().all(|it| it.name != *name);
         let is_taken = present.is_some_and(|it| {
             it.is_view() || topics.view_of(it).is_some() || it.settings.schedule_target.is_some()
         });
@@ -45,7 +49,8 @@ pub(crate) async fn list(request: Request) -> Answer {
 fn command(request: &Request, topic: &DeletedTopic, is_taken: bool, is_latest: bool) -> Option<String> {
     let may_see_url = request.allows(Operation::DescribeConfigs, ResourceKind::Cluster, CLUSTER);
     let url = request.broker().settings().bucket.url.clone().filter(|_| may_see_url);
-    let (url, name) = (shell::quoted(url.as_deref().unwrap_or("URL")), &topic.name);
+    let url = shell::quoted(url.as_deref().unwrap_or("URL"));
+    let name = &topic.name;
     let choice = if !is_latest {
         let time = jiff::Timestamp::from_millisecond(topic.deleted_at.0).ok()?;
         format!(" --as={} --at {time}", shell::quoted(&format!("{name}-earlier")))

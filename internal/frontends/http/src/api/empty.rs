@@ -46,7 +46,8 @@ pub(crate) async fn topic(request: Request) -> Answer {
             log: log.clone(),
             before: is_plain.then_some(Offset(it.extent.end)),
         }));
-        let (mut emptied, mut failure) = (0, None);
+        let mut emptied = 0;
+        let mut failure = None;
         for deleted in delete_records(broker.controller(), &request.requester(), &trims).await {
             match deleted {
                 Ok(_) => emptied += 1,

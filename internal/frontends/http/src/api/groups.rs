@@ -41,13 +41,15 @@ pub(crate) async fn list(request: Request) -> Answer {
 
 pub(crate) async fn get(request: Request) -> Answer {
     let (group, mut positions) = find(&request).await?;
-    let (group, protocol) = (group.ok_or(GroupError::NotFound)?, request.services.groups.embedded_protocol());
+    let group = group.ok_or(GroupError::NotFound)?;
+    let protocol = request.services.groups.embedded_protocol();
     Reading::of(&group, protocol).complete(request.broker(), &mut positions);
     let mut missing = add_ends(request.broker(), &request.names[0], &mut positions).await?;
     let mut item =
         describe(&request.names[0], &group, &positions, protocol, &|kind, name| request.sees(kind, name));
     if let GroupDescription::Share(queue) = &group {
-        let (broker, id) = (request.broker(), request.names[0].as_str());
+        let broker = request.broker();
+        let id = request.names[0].as_str();
         item["paused"] = broker.live_settings().queue_settings(id).is_paused.into();
         let has_workers = has_workers(broker, &[(id.into(), Some(queue.members.len()))], &missing).await[0];
         item["has_workers"] = has_workers.into();
@@ -64,7 +66,8 @@ pub(crate) async fn get(request: Request) -> Answer {
 
 pub(crate) async fn delete(request: Request) -> Answer {
     complete(Box::pin(async move {
-        let (services, id) = (&request.services, &request.names[0]);
+        let services = &request.services;
+        let id = &request.names[0];
         request.check(Operation::Delete, ResourceKind::Group, id)?;
         check_coordinates(&request, id)?;
         check_has_no_marks(request.broker(), &services.groups, id).await?;
@@ -83,7 +86,8 @@ pub(super) fn outcomes(counts: Option<share::Counts>) -> Value {
 
 /// The group in the path if it exists, and its offsets, also in the topics that the user does not see.
 pub(super) async fn find(request: &Request) -> Result<(Option<GroupDescription>, Vec<Position>), Error> {
-    let (groups, id) = (&request.services.groups, &request.names[0]);
+    let groups = &request.services.groups;
+    let id = &request.names[0];
     request.check(Operation::Describe, ResourceKind::Group, id)?;
     check_coordinates(request, id)?;
     let group = groups.describe(id).await?;

@@ -44,7 +44,8 @@ pub(crate) async fn receive(mut request: Request) -> Answer {
     // The wait must not keep the memory of the body.
     let body = std::mem::take(&mut request.body);
     let wanted = if body.is_empty() { Wanted::default() } else { parse_json(&body)? };
-    let (jobs_max, wait_ms) = (wanted.max_jobs.unwrap_or(1), wanted.wait_ms.unwrap_or(WAIT_MS));
+    let jobs_max = wanted.max_jobs.unwrap_or(1);
+    let wait_ms = wanted.wait_ms.unwrap_or(WAIT_MS);
     if !(1..=JOBS_MAX).contains(&jobs_max) || wait_ms > WAIT_MS_MAX {
         return Err(Error::invalid(format!(
             "max_jobs must be from 1 to {JOBS_MAX}, and wait_ms at most {WAIT_MS_MAX}"
@@ -86,7 +87,8 @@ pub(crate) fn extend(request: Request) -> impl Future<Output = Answer> {
 }
 
 async fn settle(request: Request, verdict: Verdict) -> Answer {
-    let (group, workers) = (&request.names[0], &request.services.workers);
+    let group = &request.names[0];
+    let workers = &request.services.workers;
     request.check(Operation::Read, ResourceKind::Group, group)?;
     let Settlement { receipt, delay_ms, lock_ms, error, output } = parse_json(&request.body)?;
     let note = (error.is_some() || output.is_some()).then_some(FailureNote { error, output, delay_ms: None });
@@ -111,7 +113,8 @@ async fn settle(request: Request, verdict: Verdict) -> Answer {
 
 /// The group's only topic, or else the topic with the group's name.
 async fn default_topic(request: &Request) -> Result<String, Error> {
-    let (group, broker) = (&request.names[0], request.broker());
+    let group = &request.names[0];
+    let broker = request.broker();
     request.check(Operation::Read, ResourceKind::Group, group)?;
     let [id] = request.services.workers.topics_of_group(group).await?[..] else { return Ok(group.clone()) };
     broker.controller().look_for_topics(|topics| topics.with_id(id).is_none()).await;
@@ -130,8 +133,9 @@ fn lock_ms(request: &Request) -> u64 {
 fn reply(received: Received, lock_ms: u64) -> Reply {
     let ((jobs, memory), mut body) = (received.deliver(), String::from(r#"{"jobs":["#));
     for (receipt, job) in jobs {
-        let (receipt, deliveries, fields) =
-            (receipt.text(), job.deliveries, job.text.trim_start_matches('{').trim_end());
+        let receipt = receipt.text();
+        let deliveries = job.deliveries;
+        let fields = job.text.trim_start_matches('{').trim_end();
         let _ = write!(
             body,
             r#"{{"receipt":"{receipt}","deliveries":{deliveries},"lock_ms":{lock_ms},{fields},"#

@@ -60,7 +60,9 @@ pub(crate) async fn list(request: Request) -> Answer {
 
 pub(crate) async fn reset(request: Request) -> Answer {
     complete(Box::pin(async move {
-        let (services, id, reset) = (&request.services, &request.names[0], Reset::parse(&request.body)?);
+        let services = &request.services;
+        let id = &request.names[0];
+        let reset = Reset::parse(&request.body)?;
         let operation = if reset.dry_run { Operation::Describe } else { Operation::Read };
         request.check(operation, ResourceKind::Group, id)?;
         let (group, mut positions) = groups::find(&request).await?;
@@ -110,7 +112,8 @@ fn page<'a>(
         ranks.sort();
         let shown = Vec::from_iter(query.page(&mut ranks)?.iter().map(|rank| &positions[rank.2]));
         let ages = ages_ms(broker, &shown, None, &mut missing).await?;
-        let (mut items, peers) = (Vec::new(), Peers::of(broker));
+        let mut items = Vec::new();
+        let peers = Peers::of(broker);
         for (position, age) in shown.into_iter().zip(ages) {
             let mut item = json!({
                 "topic": position.topic,
@@ -197,7 +200,8 @@ impl Reset {
         find: FindTopic<'a>,
     ) -> Pending<'a, (Vec<OffsetRow>, Reply)> {
         Box::pin(async move {
-            let (current, mut lookups) = (self.to.narrow(self.partitions(positions, find)?)?, Vec::new());
+            let current = self.to.narrow(self.partitions(positions, find)?)?;
+            let mut lookups = Vec::new();
             for (name, partition, _) in &current {
                 let topic = find(name)?;
                 partitions::select(&topic, Some(*partition))?;
@@ -216,7 +220,9 @@ impl Reset {
                 found = leaders::require(broker, &lookups, &Detail::OffsetAt(time)).await?;
             }
             // The list can be long, so it is text from the start.
-            let (mut rows, mut changes, now) = (Vec::new(), Vec::new(), broker.clock().wall());
+            let mut rows = Vec::new();
+            let mut changes = Vec::new();
+            let now = broker.clock().wall();
             for ((name, partition, position), led) in current.into_iter().zip(found) {
                 let standing = Standing {
                     log: led.extent.start..led.extent.end,

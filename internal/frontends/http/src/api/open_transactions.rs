@@ -37,10 +37,11 @@ type Part = (usize, usize, Vec<Item>);
 
 /// Like DescribeProducers, it needs the permission to read the topic.
 pub(crate) async fn list(request: Request) -> Answer {
-    let (broker, query) = (request.broker(), &request.query);
+    let broker = request.broker();
+    let query = &request.query;
     query.allow_only(&["topic", "hanging", "search", "sort", "order", "offset", "limit"])?;
-    let (by_held, hanging) =
-        (query.choice("sort", &["topic", "held"])? == "held", query.value::<bool>("hanging")?);
+    let by_held = query.choice("sort", &["topic", "held"])? == "held";
+    let hanging = query.value::<bool>("hanging")?;
     let mut topics = match query.text("topic") {
         Some(name) => vec![find(&request, Operation::Read, name)?],
         None => broker.topics().all().cloned().collect(),
@@ -54,9 +55,11 @@ pub(crate) async fn list(request: Request) -> Answer {
         broker.transactions().open_transactions(&topics).await?.into_iter().map(|it| item(&request, it)),
     );
     items.retain(|it| hanging.is_none_or(|wanted| wanted == it.hanging));
-    let (mut others, mut total) = (asking.await, items.len());
+    let mut others = asking.await;
+    let mut total = items.len();
     for (_, (partitions, count, first)) in others.parts {
-        (covered, total) = (covered.saturating_add(partitions), total.saturating_add(count));
+        covered = covered.saturating_add(partitions);
+        total = total.saturating_add(count);
         items.extend(first);
     }
     items.sort_by_key(|it| (it.held.filter(|_| by_held), it.topic.clone(), it.partition, it.first_offset));
@@ -79,7 +82,8 @@ pub(crate) async fn abort(request: Request) -> Answer {
         return Err(Error::invalid("the partition and the offset must be numbers"));
     };
     complete(Box::pin(async move {
-        let (broker, name) = (request.broker(), &request.names[0]);
+        let broker = request.broker();
+        let name = &request.names[0];
         let topic = broker.topics().named(name).cloned();
         let topic = topic.ok_or_else(|| Error::not_found(format!("there is no topic {name:?}")))?;
         partitions::select(&topic, Some(partition))?;

@@ -171,7 +171,8 @@ fn parse(body: &[u8]) -> Result<Vec<Acl>, Error> {
     }
     let acl = |it: AclItem| -> Result<Acl, Error> {
         let kind = named("resource_type", &it.resource_type, &ResourceKind::ALL, ResourceKind::name)?;
-        let (pattern, permission) = (it.pattern.as_deref(), it.permission.as_deref());
+        let pattern = it.pattern.as_deref();
+        let permission = it.permission.as_deref();
         Ok(Acl {
             kind,
             pattern: named("pattern", pattern.unwrap_or("LITERAL"), &Pattern::ALL, Pattern::name)?,

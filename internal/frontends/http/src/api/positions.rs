@@ -27,7 +27,8 @@ pub(super) async fn add_ends(
         let Some(led) = led else { continue };
         position.set_bounds(led.extent.start, led.extent.end);
         if let Some((start, backlog)) = led.queue {
-            (position.offset, position.backlog) = (Offset(start), Some(backlog));
+            position.offset = Offset(start);
+            position.backlog = Some(backlog);
         }
     }
     Ok(missing)
@@ -45,7 +46,8 @@ pub(super) async fn ages_ms(
     let lookups = Vec::from_iter(positions.iter().filter(|it| is_behind(it)).map(|it| lookup(it)));
     let (found, gaps) = leaders::ask(broker, &lookups, &Detail::UnreadTime).await?;
     missing.extend(&gaps);
-    let (mut found, now) = (found.into_iter(), broker.clock().wall());
+    let mut found = found.into_iter();
+    let now = broker.clock().wall();
     let age = |position: &&Position| {
         if !is_behind(position) {
             return position.lag().filter(|lag| *lag == 0);

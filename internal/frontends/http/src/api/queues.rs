@@ -52,7 +52,8 @@ struct Purge {
 }
 
 pub(crate) async fn list(request: Request) -> Answer {
-    let (broker, query) = (request.broker(), &request.query);
+    let broker = request.broker();
+    let query = &request.query;
     let asking = forward::parts::<Vec<(String, OpenLetters)>>(&request);
     let mut letters = count_open_letters(broker.delivery(), Instant::now() + PATIENCE / 2).await;
     letters.retain(|group, _| request.sees(ResourceKind::Group, group));
@@ -202,7 +203,9 @@ async fn plan_purge(request: &Request) -> Answer {
 
 pub(crate) async fn delete(request: Request) -> Answer {
     complete(Box::pin(async move {
-        let (broker, groups, queue) = (request.broker(), &request.services.groups, &request.names[0]);
+        let broker = request.broker();
+        let groups = &request.services.groups;
+        let queue = &request.names[0];
         let Deletion { topics, dry_run, confirm } = parse_json(&request.body)?;
         let check = checker(&request);
         check_coordinates(&request, queue)?;

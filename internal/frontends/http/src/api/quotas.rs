@@ -25,7 +25,8 @@ struct Clients {
 
 pub(crate) async fn list(request: Request) -> Answer {
     request.check(Operation::DescribeConfigs, ResourceKind::Cluster, CLUSTER)?;
-    let (query, quotas) = (&request.query, request.broker().security().quotas());
+    let query = &request.query;
+    let quotas = request.broker().security().quotas();
     query.allow_only(&["search", "sort", "order", "offset", "limit"])?;
     let by_quota = query.choice("sort", &["clients", "quota"])? == "quota";
     let each = quotas
@@ -54,7 +55,8 @@ pub(crate) async fn change(request: Request) -> Answer {
     }
     request.check(Operation::AlterConfigs, ResourceKind::Cluster, CLUSTER)?;
     let Body { clients, quotas, only_new } = parse_json(&request.body)?;
-    let (entity, mut changes) = (entity(clients)?, Vec::new());
+    let entity = entity(clients)?;
+    let mut changes = Vec::new();
     for (name, value) in quotas.texts()? {
         let Some(kind) = QuotaKind::from_name(&name).filter(|kind| entity.can_have(*kind)) else {
             let possible = QuotaKind::ALL.into_iter().filter(|kind| entity.can_have(*kind));

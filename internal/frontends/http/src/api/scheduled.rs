@@ -25,7 +25,8 @@ struct Cancellation {
 }
 
 pub(crate) async fn list(request: Request) -> Answer {
-    let (query, topic) = (&request.query, request.names[0].clone());
+    let query = &request.query;
+    let topic = request.names[0].clone();
     query.allow_only(&["key", "key_base64", "after", "limit"])?;
     let [key, key_base64, after] =
         ["key", "key_base64", "after"].map(|name| query.text(name).map(Into::into));

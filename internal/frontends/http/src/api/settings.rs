@@ -98,7 +98,8 @@ pub(crate) async fn change(request: Request) -> Answer {
         }
     }
     complete(Box::pin(async move {
-        let (requester, controller) = (request.requester(), request.broker().controller());
+        let requester = request.requester();
+        let controller = request.broker().controller();
         requester.alter_broker(controller, whose, settings.changes()?, false).await?;
         request.audit("changed settings", &(format_args!("Broker({whose:?})"), settings.names()));
         if let Some(resets) = settings.only_resets().filter(|_| resets_both) {

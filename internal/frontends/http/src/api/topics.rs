@@ -43,7 +43,8 @@ const GROUPS_SHOWN: usize = 5;
 
 pub(crate) async fn list(request: Request) -> Answer {
     // The survey must cover each of these topics.
-    let (topics, survey) = (request.broker().topics(), request.services.survey().await);
+    let topics = request.broker().topics();
+    let survey = request.services.survey().await;
     let all = Vec::from_iter(topics.all().map(|it| &**it));
     Ok(survey.missing().reply(Usage::new(&request, &survey).list(&all)?))
 }
@@ -54,10 +55,12 @@ pub(crate) async fn get(request: Request) -> Answer {
 }
 
 pub(crate) async fn partitions(request: Request) -> Answer {
-    let (broker, topic) = (request.broker(), find(&request, Operation::Describe, &request.names[0])?);
+    let broker = request.broker();
+    let topic = find(&request, Operation::Describe, &request.names[0])?;
     let by_size = request.query.choice("sort", &["partition", "bytes"])? == "bytes";
     let (found, missing) = leaders::ask(broker, &leaders::lookups(&topic), &Detail::None).await?;
-    let (extent, peers) = (|at: usize| found[at].map(|it| it.extent), Peers::of(broker));
+    let extent = |at: usize| found[at].map(|it| it.extent);
+    let peers = Peers::of(broker);
     let ranks = (0..found.len()).map(|at| (extent(at).filter(|_| by_size).map_or(-1, |it| it.bytes), "", at));
     let listing = ranked(&request.query, ranks.collect(), &|partition| {
         let extent = extent(partition);
@@ -116,7 +119,9 @@ pub(crate) async fn change(request: Request) -> Answer {
         return Err(Error::invalid("the name of a topic cannot change"));
     };
     complete(Box::pin(async move {
-        let (broker, name, names) = (request.broker(), &request.names[0], settings.names());
+        let broker = request.broker();
+        let name = &request.names[0];
+        let names = settings.names();
         let is_dry_run = dry_run == Some(true);
         // An invalid number of partitions must leave the settings unchanged too.
         if let Some(count) = partitions {
@@ -236,7 +241,8 @@ pub(super) fn not_created(request: &Request, error: CreateError) -> Error {
 fn describe(request: &Request, topic: &Topic, survey: &Survey) -> Reply {
     let given =
         request.allows(Operation::DescribeConfigs, ResourceKind::Topic, &topic.name).then_some(&topic.given);
-    let (mut item, broker) = (Usage::new(request, survey).item(topic), request.broker().settings());
+    let mut item = Usage::new(request, survey).item(topic);
+    let broker = request.broker().settings();
     let described = given.into_iter().flat_map(|given| describe_topic(given, &broker));
     item["settings"] = described.map(|it| settings::item(TOPIC, &it)).collect();
     survey.missing().reply(item)
@@ -301,7 +307,8 @@ impl Sums {
 
 impl<'a> Usage<'a> {
     fn new(request: &'a Request, Survey { others, lag }: &'a Survey) -> Self {
-        let (mut groups, mut with_hidden_groups) = (HashMap::<_, Vec<_>>::new(), HashSet::new());
+        let mut groups = HashMap::<_, Vec<_>>::new();
+        let mut with_hidden_groups = HashSet::new();
         for group in &lag.groups {
             if !request.sees(ResourceKind::Group, &group.overview.id) {
                 with_hidden_groups.extend(group.topics.iter().map(|it| &*it.name));
@@ -341,7 +348,8 @@ impl<'a> Usage<'a> {
         let broker = self.request.broker();
         let extents = topic.partitions.iter().map(|log| Some((self.others.extent(broker, log)?, &**log)));
         let Some(extents) = extents.collect::<Option<Vec<_>>>() else { return Sums::default() };
-        let (own, others) = (self.request.services.rates.of_topic(topic.id), self.others.rates(topic));
+        let own = self.request.services.rates.of_topic(topic.id);
+        let others = self.others.rates(topic);
         let sums = Sums::of(&extents, (own.0 + others.0, own.1 + others.1));
         // Any broker may serve the consumers of a partition.
         let is_whole = self.others.missing.brokers().next().is_none();

@@ -32,12 +32,15 @@ struct Abort {
 }
 
 pub(crate) async fn list(request: Request) -> Answer {
-    let (broker, query) = (request.broker(), &request.query);
+    let broker = request.broker();
+    let query = &request.query;
     query.allow_only(&["state", "search", "sort", "order", "offset", "limit"])?;
     let sort = query.choice("sort", &["id", "state", "started", "open_ms"])?;
     let state =
         query.text("state").map(|_| query.choice("state", &State::ALL.map(State::name))).transpose()?;
-    let (mut found, mut bytes, mut held) = (Vec::new(), 0_usize, try_reserve(broker.memory(), 0)?);
+    let mut found = Vec::new();
+    let mut bytes = 0_usize;
+    let mut held = try_reserve(broker.memory(), 0)?;
     let add = |it: TransactionOverview| {
         if state.is_none_or(|state| state == it.state.name())
             && query.finds(&it.id)
@@ -70,7 +73,8 @@ pub(crate) async fn list(request: Request) -> Answer {
 }
 
 pub(crate) async fn get(request: Request) -> Answer {
-    let (transaction, topics) = (find(&request).await?, request.broker().topics());
+    let transaction = find(&request).await?;
+    let topics = request.broker().topics();
     let partitions = topics.in_transaction(&transaction);
     let visible = partitions.chunk_by(|one, other| one.topic == other.topic).filter_map(|partitions| {
         let name = &*topics.with_id(partitions[0].topic)?.name;
@@ -92,7 +96,9 @@ pub(crate) async fn abort(request: Request) -> Answer {
     let body = (!request.body.is_empty()).then(|| parse_json::<Abort>(&request.body)).transpose()?;
     let started = body.map(|it| TimestampMs(it.started));
     complete(Box::pin(async move {
-        let (transaction, broker, id) = (find(&request).await?, request.broker(), &request.names[0]);
+        let transaction = find(&request).await?;
+        let broker = request.broker();
+        let id = &request.names[0];
         if transaction.state() != State::Ongoing {
             let why = format!("{id:?} has no open transaction: its state is {}", transaction.state().name());
             return Err(Error::new(StatusCode::CONFLICT, why));

@@ -34,7 +34,8 @@ pub(crate) async fn list(request: Request) -> Answer {
     request.check(Operation::Describe, ResourceKind::Cluster, CLUSTER)?;
     request.query.allow_only(&["search", "sort", "order", "offset", "limit"])?;
     request.query.choice("sort", &["name"])?;
-    let (passwords, settings) = (request.broker().security().users(), request.broker().settings());
+    let passwords = request.broker().security().users();
+    let settings = request.broker().settings();
     let by_user = passwords.chunk_by(|one, other| one.0 == other.0);
     let users = Vec::from_iter(by_user.filter(|passwords| request.query.finds(&passwords[0].0)));
     ranked_list(&request.query, (0..users.len()).map(|at| (0, "", at)).collect(), &|at| {

@@ -10,7 +10,8 @@ use super::ranked_list;
 use crate::{reply::Answer, request::Request};
 
 pub(crate) async fn list(request: Request) -> Answer {
-    let (waiting, query) = (request.broker().delivery().waiting().await?, &request.query);
+    let waiting = request.broker().delivery().waiting().await?;
+    let query = &request.query;
     let by_records = query.choice("sort", &["topic", "records"])? == "records";
     let found = waiting.iter().enumerate();
     let found =

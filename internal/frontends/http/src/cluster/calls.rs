@@ -91,7 +91,10 @@ pub(crate) fn ask_each<T: DeserializeOwned>(
     let calls = Vec::from_iter(questions.map(|(node, it)| (node, ask(broker, node, &it, patience))));
     let budget = broker.memory().clone();
     async move {
-        let (mut parts, mut missing, mut held, mut bytes) = (Vec::new(), Missing::default(), Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut missing = Missing::default();
+        let mut held = Vec::new();
+        let mut bytes = 0;
         for (node, call) in calls {
             let part = call.await.and_then(|(status, body)| {
                 check_status(node, status, &body)?;

@@ -59,7 +59,8 @@ impl Extent {
     /// `None` unless this broker leads the log.
     pub(crate) fn of(broker: &Broker, log: &Arc<dyn Log>) -> Option<Self> {
         // A log that moves away has the size 0, so the size is read first.
-        let (bytes, bounds) = (log.size() as i64, led_bounds(broker, log)?);
+        let bytes = log.size() as i64;
+        let bounds = led_bounds(broker, log)?;
         Some(Self {
             start: bounds.log_start.0,
             end: bounds.high_watermark.0,
@@ -97,7 +98,9 @@ pub(crate) async fn ask(
     lookups: &[Lookup],
     detail: &Detail,
 ) -> Result<(Vec<Option<Led>>, Missing), Error> {
-    let (topics, peers, mut by_leader) = (broker.topics(), Peers::of(broker), BTreeMap::<_, Vec<_>>::new());
+    let topics = broker.topics();
+    let peers = Peers::of(broker);
+    let mut by_leader = BTreeMap::<_, Vec<_>>::new();
     let log = |(name, partition, _): &Lookup| topics.named(name)?.partitions.get(*partition);
     for (at, lookup) in lookups.iter().enumerate() {
         if let Some(node) = log(lookup).and_then(|log| peers.other_leader(Shard::of_log(log.id()))) {
@@ -109,7 +112,8 @@ pub(crate) async fn ask(
         (*node, Question::Partitions(indexes.iter().map(|at| lookups[*at].clone()).collect(), detail.clone()))
     });
     let asking = ask_each::<Vec<Option<Led>>>(broker, &mut questions, patience);
-    let (mut all, mut answers) = (look(broker, lookups, detail).await?, asking.await);
+    let mut all = look(broker, lookups, detail).await?;
+    let mut answers = asking.await;
     for (node, part) in answers.parts {
         by_leader[&node].iter().zip(part).for_each(|(at, led)| all[*at] = all[*at].or(led));
     }
@@ -121,7 +125,8 @@ pub(crate) async fn ask(
 
 /// The same for a change, which needs all answers.
 pub(crate) async fn require(broker: &Broker, lookups: &[Lookup], detail: &Detail) -> Result<Vec<Led>, Error> {
-    let ((all, missing), topics) = (ask(broker, lookups, detail).await?, broker.topics());
+    let (all, missing) = ask(broker, lookups, detail).await?;
+    let topics = broker.topics();
     let failure = |(name, partition, _): &Lookup| {
         let Some(topic) = topics.named(name).filter(|it| *partition < it.partitions.len()) else {
             return Error::not_found("the topic has been deleted");
@@ -150,7 +155,9 @@ pub(crate) async fn look(
             queues.insert((it.topic.id, it.partition as usize), (it.start.0, Backlog::of(&it)));
         }
     }
-    let (topics, begun, storage) = (broker.topics(), Instant::now(), broker.capabilities());
+    let topics = broker.topics();
+    let begun = Instant::now();
+    let storage = broker.capabilities();
     let patience = if storage.reads_at_once > 1 { BUCKET_TIMES_PATIENCE } else { TIMES_PATIENCE.0 };
     let has_failed = AtomicBool::new(false);
     let look_up = async |at: usize| {

@@ -173,7 +173,8 @@ impl Others {
 
     async fn ask(broker: &Broker) -> Self {
         let mut questions = other_nodes(broker).into_iter().map(|node| (node, Question::Survey));
-        let (topics, answers) = (broker.topics(), ask_each::<Share>(broker, &mut questions, PATIENCE).await);
+        let topics = broker.topics();
+        let answers = ask_each::<Share>(broker, &mut questions, PATIENCE).await;
         let mut all = Self { missing: answers.missing, ..Self::default() };
         let mut space = broker.settings().memory.lag;
         for (_, Share { logs, rates, groups, assigned }) in answers.parts {

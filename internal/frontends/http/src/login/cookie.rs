@@ -30,7 +30,8 @@ pub(super) fn set(head: &Parts, has_tls: bool, token: Option<&str>) -> Result<He
     // A proxy may have ended TLS.
     let is_secure = has_tls || header(&head.headers, "origin").is_some_and(|it| it.starts_with("https://"));
     let (prefix, secure) = if is_secure { (SECURE_PREFIX, "; Secure") } else { ("", "") };
-    let (name, value) = (name(head), token.unwrap_or("; Max-Age=0"));
+    let name = name(head);
+    let value = token.unwrap_or("; Max-Age=0");
     format!("{prefix}{name}={value}; HttpOnly; SameSite=Strict{secure}").try_into().map_err(Error::invalid)
 }
 

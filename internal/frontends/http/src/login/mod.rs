@@ -144,7 +144,8 @@ pub(crate) async fn sign_in(services: &Services, head: &Parts, body: &[u8], peer
         user: String,
         password: String,
     }
-    let (Body { user, password }, broker) = (parse_json(body)?, services.broker());
+    let Body { user, password } = parse_json(body)?;
+    let broker = services.broker();
     let listed = list(broker, peer);
     listed.claim(&user);
     // The key is read first, so that a change of the password during the check ends the session.
@@ -255,7 +256,8 @@ fn begin_attempt<'a>(services: &'a Services, peer: &Peer) -> Attempt<'a> {
 
 /// Records a failed login, and returns after its delay.
 async fn fail(services: &Services, attempt: Attempt<'_>, peer: &Peer, why: &str) -> Error {
-    let (broker, address) = (services.broker(), address(peer));
+    let broker = services.broker();
+    let address = address(peer);
     // No condition: the end of the attempt raises it. This line names the protocol.
     broker.notices().failed("authentication over HTTP", &format_args!("the client is {address}, and {why}"));
     attempt.end(false).await;

@@ -20,7 +20,8 @@ const SORTS: [&str; 9] = [
 
 /// The figures that only this broker knows.
 pub(super) fn own(services: &Services) -> Value {
-    let (facts, topics) = (Facts::of(services), services.broker().topics());
+    let facts = Facts::of(services);
+    let topics = services.broker().topics();
     let rates = topics.all().map(|it| services.rates.of_topic(it.id));
     let (bytes_in, bytes_out) = rates.fold((0.0, 0.0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
     json!({
@@ -37,8 +38,9 @@ pub(super) fn own(services: &Services) -> Value {
 }
 
 pub(super) fn list(request: &Request, own: &Value, others: &Answers<Value>) -> Answer {
-    let (view, me, query) =
-        (request.broker().ownership().view(), request.broker().settings().node_id, &request.query);
+    let view = request.broker().ownership().view();
+    let me = request.broker().settings().node_id;
+    let query = &request.query;
     let sort = query.choice("sort", &SORTS)?;
     let item = |id: i32, figures: &Value| {
         let names = own.as_object().into_iter().flat_map(Map::keys);

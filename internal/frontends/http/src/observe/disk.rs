@@ -38,7 +38,9 @@ pub(super) fn measure_growth(broker: &Broker, history: &History) {
 fn forecast(free_bytes: u64, daily: i64, has_begun: bool) -> Option<Case> {
     let days =
         days_left(free_bytes, daily).filter(|it| *it < DAYS_LEFT_MIN + f64::from(u8::from(has_begun)))?;
-    let (hours, free, daily) = ((days * 24.0).ceil(), free_bytes >> 20, daily >> 20);
+    let hours = (days * 24.0).ceil();
+    let free = free_bytes >> 20;
+    let daily = daily >> 20;
     Some(Case::of_broker(&format_args!(
         "the topics grow by {daily} MiB a day, so the free {free} MiB last about {hours} h"
     )))

@@ -44,7 +44,8 @@ pub(super) struct Share {
 
 impl<'a> Facts<'a> {
     pub(super) fn of(services: &'a Services) -> Self {
-        let (broker, topics) = (services.broker(), services.broker().topics());
+        let broker = services.broker();
+        let topics = services.broker().topics();
         Self {
             broker,
             topics: topics.all().map(|topic| TopicFacts::of(broker, topic)).collect(),
@@ -101,7 +102,8 @@ impl TopicFacts {
         let memory = LogMemory { state: size_of_val(topic) + LISTED_BYTES, records: 0 };
         let mut sum = Self { name: topic.name.clone(), size: 0, remote_size: 0, memory, unstable: 0 };
         for log in &topic.partitions {
-            let (memory, bounds) = (log.memory(), led_bounds(broker, log));
+            let memory = log.memory();
+            let bounds = led_bounds(broker, log);
             sum.size += log.size();
             sum.remote_size += log.tiers().map_or(0, |it| it.remote_bytes);
             sum.memory.state += memory.state;

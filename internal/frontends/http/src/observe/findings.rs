@@ -76,7 +76,8 @@ pub(super) fn report(
 ) -> Value {
     let mut findings =
         Findings { items: Vec::new(), folds: Map::new(), broker: facts.broker, visible, command_flags };
-    let (excuses, mut judged) = (findings.excuses(), Vec::new());
+    let excuses = findings.excuses();
+    let mut judged = Vec::new();
     let mut health = facts.broker.monitor().health(visible);
     match shared {
         Shared::Include(Some(lag), elsewhere) => {
@@ -151,7 +152,8 @@ impl Findings<'_> {
 
     fn condition(&mut self, ShownCondition { cause, cases, left_out, .. }: &ShownCondition) {
         let Cause { code, severity, what, why, fix, .. } = cause;
-        let (kind, what) = (kind_of(code), what.trim_end_matches('.'));
+        let kind = kind_of(code);
+        let what = what.trim_end_matches('.');
         let severity = if *severity == Severity::Problem { "error" } else { severity.name() };
         for case @ ShownCase { subject, detail, command, .. } in cases.iter().take(KIND_ITEMS_MAX) {
             let title = if subject.is_empty() { what.into() } else { format!("{what}: {subject}") };

@@ -31,7 +31,9 @@ pub(super) struct Use {
 /// The uses that the broker counts itself.
 pub(super) fn uses(facts: &Facts<'_>) -> Vec<Use> {
     let Facts { gauges, group_bytes, transactions, .. } = facts;
-    let (plan, storage, adapter) = (facts.settings.memory, gauges.storage.memory, gauges.adapter);
+    let plan = facts.settings.memory;
+    let storage = gauges.storage.memory;
+    let adapter = gauges.adapter;
     let inside = |name, bytes, limit, doc| Use { name, bytes, limit, doc, in_budget: true };
     let responses = gauges.shared_bytes.saturating_sub(*group_bytes) + adapter.small_responses;
     let topics = facts.topics.iter().map(|topic| topic.memory.state).sum();
@@ -86,7 +88,8 @@ pub(super) fn uses(facts: &Facts<'_>) -> Vec<Use> {
 }
 
 pub(super) fn report(facts: Facts<'_>, visible: Visible<'_>) -> Reply {
-    let (mut uses, resident) = (uses(&facts), process::resident());
+    let mut uses = uses(&facts);
+    let resident = process::resident();
     let StorageMemory { records, spare, .. } = facts.gauges.storage.memory;
     uses.extend(
         resident.map(|it| outside("program", it.files, "the code that has run; the system can drop it")),
@@ -100,7 +103,8 @@ pub(super) fn report(facts: Facts<'_>, visible: Visible<'_>) -> Reply {
     let uses = uses.iter().map(|Use { name, bytes, limit, doc, in_budget }| {
         json!({ "name": name, "doc": doc, "bytes": bytes, "limit": limit, "in_budget": in_budget })
     });
-    let (open, mut topics) = (facts.gauges.connections, facts.topics);
+    let open = facts.gauges.connections;
+    let mut topics = facts.topics;
     topics.retain(|topic| visible(ResourceKind::Topic, &topic.name));
     let connections = top(&mut open.iter().map(|it| idle_bytes(it) + it.usage.held()), &|bytes, at| {
         let Connection { id, peer, names, .. } = &*open[at];

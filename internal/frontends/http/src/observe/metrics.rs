@@ -79,7 +79,8 @@ pub(super) fn write(
 }
 
 fn clients(out: &mut Exposition, facts: &Facts<'_>) {
-    let (counters, apis) = (facts.gauges.counters, facts.gauges.counters.requests().0);
+    let counters = facts.gauges.counters;
+    let apis = facts.gauges.counters.requests().0;
     out.counter("ottla_requests_total", "Kafka requests that have arrived.");
     for (api, counts) in &apis {
         out.sample(&[("api", api)], &counts.requests);
@@ -284,7 +285,8 @@ fn bucket(out: &mut Exposition, bucket: &BucketMetrics) {
 }
 
 fn disk(out: &mut Exposition, facts: &Facts<'_>) {
-    let (storage, measured) = (&facts.gauges.storage, facts.broker.monitor().disk_use());
+    let storage = &facts.gauges.storage;
+    let measured = facts.broker.monitor().disk_use();
     let disk = measured.as_ref().map(|it| &it.dir);
     out.gauge("ottla_disk_size_bytes", "The size of the data directory's file system.")
         .known(disk.map(|it| it.total_bytes));

@@ -69,13 +69,16 @@ pub(crate) async fn memory(request: Request) -> Answer {
 }
 
 pub(crate) async fn history(request: Request) -> Answer {
-    let (services, broker, query) = (&request.services, request.broker(), &request.query);
+    let services = &request.services;
+    let broker = request.broker();
+    let query = &request.query;
     let (span, minutes) = if query.choice("range", &["10m", "24h"])? == "10m" {
         (Span::Short, 10)
     } else {
         (Span::Long, 24 * 60)
     };
-    let (topic, group) = (query.text("topic"), query.text("group"));
+    let topic = query.text("topic");
+    let group = query.text("group");
     let has_subject = topic.is_some() || group.is_some();
     if !has_subject {
         admit(&request, Operation::Describe)?;
@@ -109,7 +112,8 @@ pub(crate) async fn history(request: Request) -> Answer {
 pub(crate) async fn findings(request: Request) -> Answer {
     let services = admit(&request, Operation::Describe)?;
     let report = |shared| {
-        let (facts, visible) = (Facts::of(services), |kind, name: &str| request.sees(kind, name));
+        let facts = Facts::of(services);
+        let visible = |kind, name: &str| request.sees(kind, name);
         findings::report(
             &facts,
             &services.observed.history.borrow(),

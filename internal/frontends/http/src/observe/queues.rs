@@ -50,10 +50,9 @@ impl QueueFacts {
         mut waiting: Option<Vec<Waiting>>,
     ) -> Self {
         waiting.iter_mut().for_each(|all| all.retain(|it| broker.ownership().coordinates(&it.topic)));
-        let (mut facts, deadline) = (
-            Self { pairs: Vec::new(), is_complete: lag.is_some_and(|it| !it.is_incomplete), waiting },
-            Instant::now() + PATIENCE,
-        );
+        let mut facts =
+            Self { pairs: Vec::new(), is_complete: lag.is_some_and(|it| !it.is_incomplete), waiting };
+        let deadline = Instant::now() + PATIENCE;
         let groups = lag.iter().flat_map(|it| &it.groups).map(|it| &it.overview);
         for group in groups.filter(|it| it.kind == GroupKind::Share) {
             let Ok(Ok(mut positions)) = timeout_at(deadline, positions(broker, &group.id, true)).await else {

@@ -62,10 +62,12 @@ async fn activity(broker: &Broker) {
 async fn take(services: Rc<Services>, last: &mut Duration) -> bool {
     let lag = facts::lag(&services).await;
     count_topics(&services);
-    let (gauges, now) = (Gauges::of(services.broker()), services.broker().clock().monotonic());
+    let gauges = Gauges::of(services.broker());
+    let now = services.broker().clock().monotonic();
     let is_busy = services.rates.advance((now - *last).as_secs_f64(), &gauges.connections);
     *last = now;
-    let (topics, plan) = (services.broker().topics(), services.broker().settings().memory);
+    let topics = services.broker().topics();
+    let plan = services.broker().settings().memory;
     services.observed.trends.borrow_mut().record(now, &plan, &topics, &services.rates, lag.as_deref());
     let stored = topics.all().flat_map(|topic| &topic.partitions).map(|log| log.local_size()).sum();
     let sample = Sample::of(&gauges, services.rates.total(), lag.as_deref(), stored);

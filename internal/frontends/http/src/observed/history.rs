@@ -101,7 +101,8 @@ impl History {
 
     /// By how many bytes the topics have grown, and in how many seconds: since the start, or in the last day.
     pub(crate) fn growth(&self) -> Option<(f64, u64)> {
-        let (seconds, minutes) = (&self.seconds, &self.minutes);
+        let seconds = &self.seconds;
+        let minutes = &self.minutes;
         let (oldest, age) = if seconds.points.len() as u64 == seconds.end {
             (seconds.points.front()?, seconds.end - 1)
         } else {
@@ -154,7 +155,8 @@ impl Steps {
         if steps == 0 {
             return;
         }
-        let (seconds, produce) = ((steps * step_seconds) as f64, sample.produce.since(&self.last.produce));
+        let seconds = (steps * step_seconds) as f64;
+        let produce = sample.produce.since(&self.last.produce);
         let rates = sample
             .counters
             .into_iter()
@@ -170,7 +172,8 @@ impl Steps {
             }
             self.points.push_back(point);
         }
-        (self.end, self.last) = (self.end + steps, sample.clone());
+        self.end += steps;
+        self.last = sample.clone();
     }
 }
 
@@ -195,7 +198,8 @@ mod tests {
         assert_eq!((minute[0], minute[RATES.len()]), (2.0, 9.0));
 
         history.wake(40 * 24 * 3600);
-        let (seconds, minutes) = (&history.seconds.points, &history.minutes.points);
+        let seconds = &history.seconds.points;
+        let minutes = &history.minutes.points;
         assert_eq!((seconds.len(), minutes.len()), (600, 1440));
         assert!(history.bytes() < 400 << 10);
     }

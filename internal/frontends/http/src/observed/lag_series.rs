@@ -49,7 +49,8 @@ mod tests {
 
     #[test]
     fn a_pair_keeps_its_series_until_it_is_gone() {
-        let (mut series, groups) = (LagSeries::default(), Vec::from_iter((0..503).map(|it| it.to_string())));
+        let mut series = LagSeries::default();
+        let groups = Vec::from_iter((0..503).map(|it| it.to_string()));
         let pairs = Vec::from_iter(groups.iter().map(|group| (&**group, "t", 2)));
         for (pairs, first, other) in [(&pairs[3..], 3, 0), (&pairs[..], 3, 6), (&pairs[..502], 0, 4)] {
             let mut out = Exposition::default();

@@ -103,8 +103,8 @@ mod tests {
 
     fn plots(values: &[f64]) -> Plots {
         let series = |name: &str| (name.into(), values.iter().copied().map(rounded).collect());
-        let (time, series) =
-            ((1..=values.len() as i64).collect(), ["bytes_in", "lag", "produce_p99_ms"].map(series));
+        let time = (1..=values.len() as i64).collect();
+        let series = ["bytes_in", "lag", "produce_p99_ms"].map(series);
         Plots {
             step_ms: 1000,
             time,
@@ -117,7 +117,8 @@ mod tests {
 
     #[test]
     fn a_younger_broker_adds_to_the_newest_steps() {
-        let (young, old) = (plots(&[f64::NAN, 10.0]), plots(&[1.0, 2.0, 3.0]));
+        let young = plots(&[f64::NAN, 10.0]);
+        let old = plots(&[1.0, 2.0, 3.0]);
         let sum = json!(young.sum(&[&old], true));
         assert_eq!((&sum["time"], &sum["series"]["lag"]), (&json!([1, 2, 3]), &json!([1.0, null, 13.0])));
         assert_eq!(sum["series"]["produce_p99_ms"], json!([1.0, 2.0, 10.0]));

@@ -87,7 +87,8 @@ mod tests {
         for (total, busy, share) in
             [(0, 0, "1"), (60, 45, "0.25"), (90, 45, "0.5"), (120, 45, "1"), (180, 106, "0")]
         {
-            let ([total, busy], mut out) = ([total, busy].map(Duration::from_secs), Exposition::default());
+            let [total, busy] = [total, busy].map(Duration::from_secs);
+            let mut out = Exposition::default();
             recent.write(&mut out, &RequestCounts::default(), ThreadTimes { busy, total }, total);
             assert!(IDLE.iter().all(|name| out.text.contains(&format!("{name} {share}\n"))), "{}", out.text);
         }
@@ -95,7 +96,8 @@ mod tests {
 
     #[test]
     fn quantiles_forget_old_requests() {
-        let (mut recent, mut counts) = (RecentRequests::default(), RequestCounts::default());
+        let mut recent = RecentRequests::default();
+        let mut counts = RequestCounts::default();
         let steps = [
             (60, Some(400), Some("375")),
             (119, None, Some("375")),

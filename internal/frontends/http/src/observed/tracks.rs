@@ -137,7 +137,8 @@ impl<const N: usize> Tracks<N> {
         most: usize,
         readings: &mut dyn Iterator<Item = Reading<N>>,
     ) {
-        let (steps, end) = (self.steps_until(now), step_at(now));
+        let steps = self.steps_until(now);
+        let end = step_at(now);
         if steps.is_empty() {
             return;
         }
@@ -168,7 +169,8 @@ impl<const N: usize> Tracks<N> {
             let track = Track::start(reading, end, seconds, self.is_crowded, &self.measures);
             self.tracks.insert(track.reading.key, track);
         }
-        (self.last, self.is_crowded) = (now, count > self.tracks.len());
+        self.last = now;
+        self.is_crowded = count > self.tracks.len();
     }
 
     /// Fills the steps in which nothing has happened.

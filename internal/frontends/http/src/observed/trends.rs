@@ -71,11 +71,12 @@ impl Trends {
         rates: &Rates,
         lag: Option<&LagSnapshot>,
     ) {
-        let (topics_max, pairs_max) =
-            (plan.topic_history / Tracks::<3>::TRACK_BYTES, plan.lag_history / Tracks::<2>::TRACK_BYTES);
+        let topics_max = plan.topic_history / Tracks::<3>::TRACK_BYTES;
+        let pairs_max = plan.lag_history / Tracks::<2>::TRACK_BYTES;
         self.watched_max = pairs_max / WATCHED_SHARE;
         self.watched.retain(|_, asked| now < *asked + WATCH_TIME);
-        let (watched, hasher) = (&self.watched, &self.hasher);
+        let watched = &self.watched;
+        let hasher = &self.hasher;
         let need = |key: u64, is_active: bool| match is_active {
             _ if watched.contains_key(&key) => Need::Watched,
             true => Need::Active,
@@ -113,7 +114,8 @@ impl Trends {
         lag: Option<&LagSnapshot>,
         clock: &dyn Clock,
     ) -> Plots {
-        let (mut pair_keys, mut read) = (Vec::new(), Vec::from_iter(subject.topic));
+        let mut pair_keys = Vec::new();
+        let mut read = Vec::from_iter(subject.topic);
         let mut lag_incomplete = false;
         for group in lag.into_iter().flat_map(|it| &it.groups) {
             let id = &*group.overview.id;

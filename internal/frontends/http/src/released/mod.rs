@@ -55,7 +55,8 @@ fn the_note_on_alerts_keeps_them_from_being_repeated() {
 
 #[test]
 fn the_question_for_alerts_keeps_its_form() {
-    let (question, old) = (parse::<Question>(QUESTION), parse::<Value>(QUESTION));
+    let question = parse::<Question>(QUESTION);
+    let old = parse::<Value>(QUESTION);
     check_has_fields(&serde_json::to_value(&question).unwrap(), &old);
     let Question::Alerts(1, ledger) = question else { panic!("another question") };
     check_repeats_no_alert(ledger, &old["Alerts"][1], 3);
@@ -63,7 +64,8 @@ fn the_question_for_alerts_keeps_its_form() {
 
 #[test]
 fn the_answer_with_alerts_keeps_its_form() {
-    let (answer, old) = (parse::<(Report, Ledger)>(ANSWER), parse::<Value>(ANSWER));
+    let answer = parse::<(Report, Ledger)>(ANSWER);
+    let old = parse::<Value>(ANSWER);
     check_has_fields(&serde_json::to_value(&answer).unwrap(), &old);
     let (report, ledger) = answer;
     let cases =

@@ -184,7 +184,8 @@ impl<'a> Input<'a> {
         let taking = self.limits.memory.frames.take(len, content);
         // In a box, so that it does not enlarge the task of every connection.
         let buffer = Box::pin(self.context.broker().env().wait_for_memory(MemoryFor::Requests, taking)).await;
-        (self.own, self.progress) = (Some(Own { buffer, since: Instant::now(), has_records }), None);
+        self.own = Some(Own { buffer, since: Instant::now(), has_records });
+        self.progress = None;
         self.report_memory();
     }
 
@@ -215,8 +216,10 @@ impl<'a> Input<'a> {
         }
         self.admit(len).await?;
         let Some(Own { buffer, since, has_records }) = &mut self.own else { return self.copy(len).await };
-        let (since, mut may_spool) = (*since, *has_records && buffer.is_unused());
-        let (mut part, mut turn_end) = (buffer.split(len), TURN_BYTES);
+        let since = *since;
+        let mut may_spool = *has_records && buffer.is_unused();
+        let mut part = buffer.split(len);
+        let mut turn_end = TURN_BYTES;
         while part.len() < len {
             if may_spool
                 && self.own.as_ref().is_some_and(|own| own.buffer.is_wanted())
@@ -241,8 +244,8 @@ impl<'a> Input<'a> {
     /// Waits until the host has the memory to fill `len` bytes of the reserved buffer. Only records are refused. An answer would
     /// need the request, so the connection closes, and the client sends them again. With `acks=0`, they are only delayed.
     async fn admit(&self, len: usize) -> Result<(), Ended> {
-        let (headroom, has_records) =
-            (&self.limits.memory.headroom, self.own.as_ref().is_some_and(|own| own.has_records));
+        let headroom = &self.limits.memory.headroom;
+        let has_records = self.own.as_ref().is_some_and(|own| own.has_records);
         match if has_records { headroom.admit(len).await } else { headroom.admit_read(len).await } {
             Err(why) if self.awaits_acks && has_records => {
                 Err(Ended::misbehaved("no memory on the host", why.to_string()))
@@ -319,7 +322,8 @@ impl<'a> Input<'a> {
             mem::take(&mut self.ahead_memory).recycle(mem::take(&mut self.ahead));
             self.report_memory();
         } else if self.ahead.len() <= TINY_BYTES && self.ahead_memory.bytes() > TINY_BYTES {
-            (self.ahead, self.ahead_memory) = (BytesMut::from(&self.ahead[..]), FrameBuffer::default());
+            self.ahead = BytesMut::from(&self.ahead[..]);
+            self.ahead_memory = FrameBuffer::default();
             self.report_memory();
         }
     }
@@ -392,7 +396,9 @@ impl<'a> Input<'a> {
 
     /// Waits until the current frame continues.
     async fn wait(&mut self) -> Result<(), Ended> {
-        let (begun, idle, stalled) = (Instant::now(), self.limits.idle, self.limits.patience.stalled);
+        let begun = Instant::now();
+        let idle = self.limits.idle;
+        let stalled = self.limits.patience.stalled;
         loop {
             let (since, bytes) = *self.progress.get_or_insert_with(|| (Instant::now(), 0));
             let check_at = idle.map_or(since + stalled, |idle| (since + stalled).min(begun + idle));

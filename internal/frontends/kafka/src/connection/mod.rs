@@ -98,7 +98,9 @@ pub(crate) async fn serve(
     limits: &Limits,
     mut stopping: impl Future<Output = ()> + Unpin,
 ) {
-    let (peer, broker, session) = (context.peer, context.broker(), &context.session);
+    let peer = context.peer;
+    let broker = context.broker();
+    let session = &context.session;
     tracing::debug!(%peer, "connection opened");
     let must_stop = Cell::new(false);
     let closed = pin!(async {

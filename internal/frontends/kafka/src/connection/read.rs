@@ -123,7 +123,8 @@ impl<'a> Requests<'a> {
 
     /// Reads a frame of `len` bytes, and starts its request. Returns `None` if it gets no response.
     async fn read_request(&mut self, len: usize) -> Result<Option<Pending>, Ended> {
-        let (memory, session) = (&self.limits.memory, &self.context.session);
+        let memory = &self.limits.memory;
+        let session = &self.context.session;
         let key = match *self.input.peek(len.min(2)).await? {
             [high, low, ..] if len >= 2 && session.is_valid() && !session.expects_bare_message() => {
                 Some(ApiKey(i16::from_be_bytes([high, low])))
@@ -181,7 +182,8 @@ impl<'a> Requests<'a> {
         if self.context.session.expects_bare_message() {
             return Box::pin(self.authenticate(frame)).await;
         }
-        let (memory, session) = (&self.limits.memory, &self.context.session);
+        let memory = &self.limits.memory;
+        let session = &self.context.session;
         let request = RequestFrame::decode(frame)
             .map_err(|error| {
                 let what = format!("the client sent an invalid request: {error}. Is it a Kafka client?");

@@ -137,7 +137,9 @@ impl<'a> Answers<'a> {
         self.context.session.connection.usage.bytes_out.add(std::mem::take(&mut self.bytes) as u64);
         self.report_memory();
         let patience = self.limits.patience.records;
-        let (mut stalled, mut records_until, mut unsent) = (Duration::ZERO, None, None);
+        let mut stalled = Duration::ZERO;
+        let mut records_until = None;
+        let mut unsent = None;
         let mut waits_since = None;
         self.has_waited_in_vain = false;
         self.advance(0);

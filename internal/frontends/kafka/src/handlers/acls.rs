@@ -90,7 +90,8 @@ pub(crate) fn describe(
         // The permissions are sorted by resource.
         Ok(acls) => {
             for acl in acls {
-                let (kind, pattern) = (acl.kind.code(), acl.pattern.code());
+                let kind = acl.kind.code();
+                let pattern = acl.pattern.code();
                 let is_same = response.resources.last().is_some_and(|last: &DescribeAclsResource| {
                     (last.resource_type, last.pattern_type) == (kind, pattern)
                         && *last.resource_name == acl.name

@@ -26,8 +26,8 @@ pub(crate) async fn answer(
 }
 
 async fn add(context: &Context, call: Call, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorCode> {
-    let (id, sender) =
-        (&request.transactional_id, ProducerInstance::new(request.producer_id, request.producer_epoch));
+    let id = &request.transactional_id;
+    let sender = ProducerInstance::new(request.producer_id, request.producer_epoch);
     context.check(Operation::Write, ResourceKind::TransactionalId, id)?;
     context.check(Operation::Read, ResourceKind::Group, &request.group_id)?;
     let added = context

@@ -110,8 +110,8 @@ fn find(
 ) -> Vec<Result<TopicPartition, ErrorCode>> {
     let is_broker = call.version >= BATCHED_FROM;
     let check = |kind, name| if is_broker { Ok(()) } else { context.check(Operation::Write, kind, name) };
-    let (allowed, topics) =
-        (check(ResourceKind::TransactionalId, &asked.transactional_id), context.broker().topics());
+    let allowed = check(ResourceKind::TransactionalId, &asked.transactional_id);
+    let topics = context.broker().topics();
     let partitions = asked.topics.iter().flat_map(|wanted| {
         let topic = allowed
             .and_then(|()| check(ResourceKind::Topic, &wanted.name))

@@ -63,7 +63,8 @@ pub(crate) fn replace(context: &Context, call: Call, request: AlterConfigsReques
             .map(|()| SettingChanges::All(settings.collect()));
         Alteration { kind: resource.resource_type, name: resource.resource_name, changes }
     });
-    let (context, alterations) = (context.clone(), alterations.collect());
+    let context = context.clone();
+    let alterations = alterations.collect();
     Reply::Later(Box::pin(async move {
         let outcomes = alter_all(&context, alterations, request.validate_only).await;
         let responses = outcomes.into_iter().map(|outcome| alter_configs::AlterConfigsResourceResponse {
@@ -87,7 +88,8 @@ pub(crate) fn change(context: &Context, call: Call, request: IncrementalAlterCon
             .map(SettingChanges::Some);
         Alteration { kind: resource.resource_type, name: resource.resource_name, changes }
     });
-    let (context, alterations) = (context.clone(), alterations.collect());
+    let context = context.clone();
+    let alterations = alterations.collect();
     Reply::Later(Box::pin(async move {
         let outcomes = alter_all(&context, alterations, request.validate_only).await;
         let responses =

@@ -21,7 +21,8 @@ pub(crate) fn handle(
     call: Call,
     request: &AlterPartitionReassignmentsRequest,
 ) -> Result<Reply, RequestError> {
-    let (topics, placement) = (context.broker().topics(), context.placement());
+    let topics = context.broker().topics();
+    let placement = context.placement();
     let allowed = context.check_cluster(Operation::Alter);
     let responses = request.topics.iter().map(|asked| {
         let topic = topics.named(&asked.name);

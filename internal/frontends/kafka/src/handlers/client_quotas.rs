@@ -73,7 +73,9 @@ pub(crate) fn describe(
             response.entries = Some(found.map(|(entity, values)| entry(entity, values)).collect());
         }
         Err((code, why)) => {
-            (response.error_code, response.error_message, response.entries) = (code, Some(why.into()), None);
+            response.error_code = code;
+            response.error_message = Some(why.into());
+            response.entries = None;
         }
     }
     frame(call.correlation_id, call.version, &response)

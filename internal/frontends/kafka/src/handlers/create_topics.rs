@@ -49,7 +49,8 @@ pub(super) async fn create(context: &Context, request: &CreateTopicsRequest) -> 
     let mut validate = context.broker().catalog().creation_checker();
     for batch in request.topics.chunks(TOPICS_PER_BATCH) {
         // The admitted topics, and the positions of their results.
-        let (mut admitted, mut positions) = (Vec::new(), Vec::new());
+        let mut admitted = Vec::new();
+        let mut positions = Vec::new();
         for topic in batch {
             // A name that is listed several times gets one result.
             let checked = match times.remove(&topic.name).unwrap_or_default() {

@@ -34,7 +34,8 @@ async fn answer(context: Context, call: Call, request: DeleteTopicsRequest) -> R
     let mut responses = Vec::with_capacity(asked.len());
     for batch in asked.chunks(TOPICS_PER_BATCH) {
         // The admitted topics, and the positions of their results.
-        let (mut admitted, mut positions) = (Vec::new(), Vec::new());
+        let mut admitted = Vec::new();
+        let mut positions = Vec::new();
         for (topic, times) in batch {
             let checked = match times {
                 1 => admit(&context, call, topic),

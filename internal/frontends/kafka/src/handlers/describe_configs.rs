@@ -147,7 +147,8 @@ fn look_up(
         settings.map(|setting| entry(call, request, setting)).collect()
     };
     let settings = broker.settings();
-    let (kind, name) = (resource.resource_type, &resource.resource_name);
+    let kind = resource.resource_type;
+    let name = &resource.resource_name;
     // Consumers must be able to find the view of an ordered topic.
     let asks_for_view = kind == TOPIC && keys.as_ref().is_some_and(|keys| keys.iter().eq(&[ORDER_VIEW]));
     let operation =

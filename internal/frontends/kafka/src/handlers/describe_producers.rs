@@ -83,8 +83,8 @@ async fn producers(context: &Context, log: &Arc<dyn Log>) -> Option<Vec<Producer
             ..ProducerState::default()
         };
         let state = states.entry(producer.id).or_insert(forgotten);
-        (state.current_txn_start_offset, state.coordinator_epoch) =
-            (first.0, context.broker().ownership().leader_epoch().0);
+        state.current_txn_start_offset = first.0;
+        state.coordinator_epoch = context.broker().ownership().leader_epoch().0;
     }
     Some(states.into_values().collect())
 }

@@ -44,7 +44,8 @@ async fn describe(context: &Context, id: &str, is_export: bool) -> Result<Transa
         .await
         .map_err(|error| errors::transaction(&error))?;
     let transaction = found.ok_or(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND)?;
-    let (known, record) = (context.broker().topics(), transaction.record());
+    let known = context.broker().topics();
+    let record = transaction.record();
     let partitions = known.in_transaction(&transaction);
     let topics = partitions.chunk_by(|one, other| one.topic == other.topic).filter_map(|partitions| {
         let name = &*known.with_id(partitions[0].topic)?.name;

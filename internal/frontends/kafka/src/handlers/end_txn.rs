@@ -26,8 +26,8 @@ pub(crate) async fn answer(context: Context, call: Call, request: EndTxnRequest)
 }
 
 async fn end(context: &Context, call: Call, request: &EndTxnRequest) -> Result<ProducerInstance, ErrorCode> {
-    let (id, sender) =
-        (&request.transactional_id, ProducerInstance::new(request.producer_id, request.producer_epoch));
+    let id = &request.transactional_id;
+    let sender = ProducerInstance::new(request.producer_id, request.producer_epoch);
     context.check(Operation::Write, ResourceKind::TransactionalId, id)?;
     let outcome = if request.committed { Outcome::Commit } else { Outcome::Abort };
     context

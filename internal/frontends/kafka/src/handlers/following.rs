@@ -36,7 +36,8 @@ impl FollowedLogs {
         logs: impl Iterator<Item = (&'a Arc<dyn Log>, Option<Offset>)>,
     ) -> Self {
         let cluster = context.broker().ownership().peers();
-        let (mut followed, mut unknown) = (Vec::new(), BTreeSet::new());
+        let mut followed = Vec::new();
+        let mut unknown = BTreeSet::new();
         for (log, needed) in logs.filter(|(log, _)| !context.broker().ownership().leads(log)) {
             match cluster.following(log.id()) {
                 Some(it) if needed.is_some_and(|end| end <= log.bounds().high_watermark) => {
@@ -146,7 +147,8 @@ pub(super) async fn preferred_replicas(
     if !context.broker().ownership().has_followers() {
         return Vec::new();
     }
-    let (cluster, placement) = (context.broker().ownership().peers(), context.placement());
+    let cluster = context.broker().ownership().peers();
+    let placement = context.placement();
     let followers = Vec::from_iter(logs.map(|log| {
         let (log, replicas) = log?;
         placement

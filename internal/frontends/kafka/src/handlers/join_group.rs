@@ -53,9 +53,11 @@ pub(crate) fn handle(
         }
     };
     context.session.joined_at.set(Some(context.broker().clock().monotonic()));
-    let (broker, groups) = (context.broker().clone(), context.groups.clone());
+    let broker = context.broker().clone();
+    let groups = context.groups.clone();
     let stopping = context.stopping.clone();
-    let (group_id, member_id) = (request.group_id.detached(), request.member_id.detached());
+    let group_id = request.group_id.detached();
+    let member_id = request.member_id.detached();
     Ok(Reply::Detached(Box::pin(async move {
         let _held = held;
         let response = match unless_stopping(stopping, groups.join(&group_id, joining)).await {

@@ -62,7 +62,9 @@ fn first_epoch_past(
 ) -> LeaderEpoch {
     // Most logs have few epochs, so a step back finds the answer soonest. But epochs follow the clock, and millions may lie
     // before the first known one. So every second step halves the range.
-    let (mut low, mut high, mut halves) = (0, current.0, false);
+    let mut low = 0;
+    let mut high = current.0;
+    let mut halves = false;
     while low < high {
         let asked = if halves { low.midpoint(high) } else { high - 1 };
         match end_of(LeaderEpoch(asked)) {

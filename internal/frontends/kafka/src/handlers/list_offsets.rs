@@ -56,11 +56,14 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
         .topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index)));
-    let (times, followed) = (count(named.clone()), FollowedLogs::in_zone(&context, named).await);
-    let (consumer, watch) = (context.consumer(), context.broker().env().consumer_watch());
+    let times = count(named.clone());
+    let followed = FollowedLogs::in_zone(&context, named).await;
+    let consumer = context.consumer();
+    let watch = context.broker().env().consumer_watch();
     let mut answers = Vec::with_capacity(request.topics.len());
     let look_up = async |log: Option<&Arc<dyn Log>>, asked: &ListOffsetsPartition| {
-        let (index, now) = (asked.partition_index, context.broker().clock().monotonic());
+        let index = asked.partition_index;
+        let now = context.broker().clock().monotonic();
         // librdkafka names the leader epoch in a reset, but not in its two questions for the bounds. A reset can come between them.
         let consumer = Consumer {
             seeks_position: asked.current_leader_epoch >= 0 && context.is_librdkafka(),
@@ -81,7 +84,8 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
         }
     };
     // The lookups that may wait for the bucket, each with the place of its answer.
-    let (mut searches, mut is_refreshed) = (Vec::new(), false);
+    let mut searches = Vec::new();
+    let mut is_refreshed = false;
     for asked in &request.topics {
         let topic = context
             .check(Operation::Describe, ResourceKind::Topic, &asked.name)
@@ -162,7 +166,8 @@ async fn find(
     }
     let log = log.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
     let role = followed.role(context, log, asked.current_leader_epoch)?;
-    let (current, bounds) = (role.epoch(), log.bounds());
+    let current = role.epoch();
+    let bounds = log.bounds();
     let end = if isolation(isolation_level) == Isolation::Committed {
         bounds.last_stable
     } else {
@@ -211,7 +216,8 @@ async fn list(
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
     let log = log.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    let (role, bounds) = (followed.role(context, log, -1)?, log.bounds());
+    let role = followed.role(context, log, -1)?;
+    let bounds = log.bounds();
     role.check(context, log)?;
     let mut offsets =
         vec![earlier.unwrap_or(Offset::ZERO).min(bounds.high_watermark).max(bounds.log_start).0];

@@ -42,9 +42,11 @@ pub(crate) async fn answer(
     let (states, unknown_state_filters): (Vec<_>, _) =
         each_once(request.state_filters).partition(|name| is_known(name));
     let producers: HashSet<i64> = request.producer_id_filters.into_iter().collect();
-    let (broker, age_min) = (context.broker(), request.duration_filter);
-    let (now, mut space, mut transaction_states) =
-        (broker.clock().wall(), context.memory.plan.list_bytes_max, Vec::new());
+    let broker = context.broker();
+    let age_min = request.duration_filter;
+    let now = broker.clock().wall();
+    let mut space = context.memory.plan.list_bytes_max;
+    let mut transaction_states = Vec::new();
     let add = |TransactionOverview { id, record, state }| {
         if (!has_states || states.iter().any(|name| name.as_str() == state.name()))
             && (producers.is_empty() || producers.contains(&record.producer.id.0))

@@ -55,8 +55,8 @@ async fn answer(
     request: MetadataRequest,
     all: bool,
 ) -> Result<Frame, EncodeError> {
-    let (operations, is_in_touch) =
-        (request.include_topic_authorized_operations, context.broker().ownership().is_in_touch());
+    let operations = request.include_topic_authorized_operations;
+    let is_in_touch = context.broker().ownership().is_in_touch();
     let is_unknown = |topics: &Topics, asked: &MetadataRequestTopic| match &asked.name {
         Some(name) if asked.topic_id.is_zero() => topics.named(name).is_none(),
         _ => topics.with_id(TopicId(asked.topic_id.into())).is_none(),
@@ -206,7 +206,8 @@ async fn find(
 
 /// The error code tells the client that a name is invalid. The response has no field for other reasons.
 fn report_not_created(broker: &Broker, name: &str, error: &CreateError) {
-    let (what, mut names) = ("creating a topic on request", vec![Named::Topic(name.into())]);
+    let what = "creating a topic on request";
+    let mut names = vec![Named::Topic(name.into())];
     match error {
         CreateError::Name(_) | CreateError::Exists(_) => return,
         CreateError::Store(_) => return broker.failures().failed(what, error),

@@ -87,7 +87,9 @@ fn handle_known(context: &Context, call: Call, request: OffsetCommitRequest) -> 
         epoch: request.generation_id_or_member_epoch,
         via: if call.version >= EPOCHS_FROM { CommitVia::Commit } else { CommitVia::OldCommit },
     };
-    let (broker, groups, group_id) = (context.broker().clone(), context.groups.clone(), request.group_id);
+    let broker = context.broker().clone();
+    let groups = context.groups.clone();
+    let group_id = request.group_id;
     Ok(Reply::Later(Box::pin(async move {
         if let Err(error) = groups.commit(&group_id, claim, commit.rows).await {
             let code = match error {
@@ -104,7 +106,8 @@ fn handle_known(context: &Context, call: Call, request: OffsetCommitRequest) -> 
 /// Whether the connection has joined its group before the topic was created again. aiokafka commits its old position without
 /// a membership, when it learns that the group has removed it.
 fn was_member_of_deleted(context: &Context, topic: &Topic) -> bool {
-    let (joined_at, watch) = (context.session.joined_at.get(), context.broker().env().consumer_watch());
+    let joined_at = context.session.joined_at.get();
+    let watch = context.broker().env().consumer_watch();
     joined_at
         .zip(topic.partition(0))
         .is_some_and(|(joined_at, log)| watch.was_deleted_since(&**log, joined_at))

@@ -66,7 +66,9 @@ async fn answer(context: Context, call: Call, request: OffsetFetchRequest) -> Re
     let mut bytes = asked * BUILDING_FACTOR * PARTITION_BYTES;
     loop {
         let space = ResponseMemory::wait(context.broker(), &context.memory, bytes).await;
-        let (context, listed, require_stable) = (context.clone(), HashSet::new(), request.require_stable);
+        let context = context.clone();
+        let listed = HashSet::new();
+        let require_stable = request.require_stable;
         let with_positions = request.unknown_tagged_fields.get(WITH_POSITIONS).is_some();
         let mut fetch =
             Fetch { context, call, bytes: 0, space: Some(space), listed, require_stable, with_positions };
@@ -194,7 +196,8 @@ impl Fetch {
         let mut keys: Vec<OffsetKey> = places.keys().copied().collect();
         // A store reads fastest if the keys are sorted by topic.
         keys.sort();
-        let (mut rest, mut commits) = (keys.as_slice(), Vec::new());
+        let mut rest = keys.as_slice();
+        let mut commits = Vec::new();
         loop {
             let (page, behind) = rest.split_at(rest.len().min(PAGE));
             let rows =
@@ -227,7 +230,8 @@ impl Fetch {
         uncommitted: Vec<OffsetKey>,
         commits: Vec<(OffsetKey, Offset)>,
     ) -> Result<Vec<(OffsetKey, Offset)>, GroupError> {
-        let (context, mut starts) = (&self.context, Vec::new());
+        let context = &self.context;
+        let mut starts = Vec::new();
         if !uncommitted.is_empty() {
             note_start(context.broker(), group, context.fetcher(), uncommitted.iter().copied());
             starts = context

@@ -29,7 +29,8 @@ pub(crate) fn handle(
         let response = answer(context, &FollowedLogs::default(), request);
         return Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?));
     }
-    let (context, request) = (context.clone(), request.clone());
+    let context = context.clone();
+    let request = request.clone();
     Ok(Reply::Later(Box::pin(async move {
         let named = request
             .topics

@@ -355,8 +355,8 @@ impl Producing {
         let refusal = match error {
             WriteError::Transaction(refused) => transaction::refusal(self.call, refused.into()),
             WriteError::Batch(BatchError::Record { index, fault }) => {
-                let (batch, limits) =
-                    (RecordBatch::parse(batch.clone()).ok(), context.broker().writer().limits(topic));
+                let batch = RecordBatch::parse(batch.clone()).ok();
+                let limits = context.broker().writer().limits(topic);
                 let all = || {
                     let others = batch.iter().flat_map(|batch| invalid_records(batch, &limits));
                     iter::once((index, fault)).chain(others.filter(move |(other, _)| *other > index))
@@ -418,7 +418,8 @@ fn refusal(error: &WriteError) -> Refusal {
 /// A producer on another machine has another clock.
 #[cold]
 fn note_remote_time(context: &Context, batch: &[u8]) {
-    let (peer, local) = (context.peer.ip(), context.local.ip());
+    let peer = context.peer.ip();
+    let local = context.local.ip();
     let is_local =
         peer == local || peer.to_canonical().is_loopback() || context.session.is_from_host(peer, local);
     if !is_local && let Ok(header) = BatchHeader::parse(batch) {

@@ -173,9 +173,10 @@ fn offset_gaps(context: &Context, names: &BTreeSet<String>) -> Value {
 async fn describe(context: &Context, group: &str) -> Result<Value, CallError> {
     require(context, Operation::Describe, ResourceKind::Group, group)?;
     let sees = |topic: &str| context.allows_silently(Operation::Describe, ResourceKind::Topic, topic);
-    let (progress, mut topics) =
-        (context.broker().queues().progress_from_leaders(group).await?, BTreeMap::new());
-    let (mut partitions, mut is_complete) = (Vec::new(), true);
+    let progress = context.broker().queues().progress_from_leaders(group).await?;
+    let mut topics = BTreeMap::new();
+    let mut partitions = Vec::new();
+    let mut is_complete = true;
     for it in &progress {
         if !sees(&it.topic.name) {
             is_complete = false;
@@ -227,7 +228,8 @@ async fn purge(context: Context, group: String, bounds: Option<Vec<JobBound>>) -
 }
 
 async fn delete(context: Context, group: String, agreed: Option<Vec<String>>) -> Result<Value, CallError> {
-    let (broker, check) = (context.broker(), checker(&context));
+    let broker = context.broker();
+    let check = checker(&context);
     if !broker.ownership().coordinates(&group) {
         return Ok(Value::Null);
     }
@@ -298,7 +300,8 @@ async fn handle_letters(context: Context, group: String, choice: LetterChoice) -
     let sees = |id: &str| context.allows_silently(Operation::Describe, ResourceKind::Group, id);
     let mut resend = prepare_letters(broker, &context.groups, &group, &check, &sees, choice).await?;
     let topic = resend.topic.clone();
-    let (mut led, mut records) = (Vec::new(), 0);
+    let mut led = Vec::new();
+    let mut records = 0;
     for (partition, log) in topic.partitions.iter().enumerate() {
         let bounds = log.bounds();
         if bounds.high_watermark.0 >= 0 && broker.ownership().leads(log) {

@@ -41,9 +41,11 @@ pub(crate) fn handle(
             return Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?));
         }
     };
-    let (broker, groups) = (context.broker().clone(), context.groups.clone());
+    let broker = context.broker().clone();
+    let groups = context.groups.clone();
     let stopping = context.stopping.clone();
-    let (group_id, syncing) = (request.group_id.detached(), read(request));
+    let group_id = request.group_id.detached();
+    let syncing = read(request);
     Ok(Reply::Detached(Box::pin(async move {
         let _held = held;
         let response = match unless_stopping(stopping, groups.sync(&group_id, syncing)).await {

@@ -67,7 +67,9 @@ fn accept(
     let allowed = context
         .check(Operation::Write, ResourceKind::TransactionalId, &request.transactional_id)
         .and_then(|()| context.check(Operation::Read, ResourceKind::Group, &request.group_id));
-    let (known, mut rows, mut topics) = (context.broker().topics(), Vec::new(), Vec::new());
+    let known = context.broker().topics();
+    let mut rows = Vec::new();
+    let mut topics = Vec::new();
     for asked in &request.topics {
         let topic = allowed.and_then(|()| {
             find(context, &known, &asked.name, (call.version >= BY_ID_FROM).then_some(asked.topic_id))
@@ -133,8 +135,8 @@ async fn commit(
         rows,
         joins: call.version >= JOINS_FROM,
     };
-    let (groups, sender) =
-        ((*context.groups).clone(), ProducerInstance::new(request.producer_id, request.producer_epoch));
+    let groups = (*context.groups).clone();
+    let sender = ProducerInstance::new(request.producer_id, request.producer_epoch);
     let committed = context
         .broker()
         .transactions()

@@ -26,7 +26,8 @@ pub(crate) fn handle(
 ) -> Result<Reply, RequestError> {
     let mut response = UpdateFeaturesResponse { error_message: None, ..UpdateFeaturesResponse::default() };
     if let Err(denied) = context.check_cluster(Operation::Alter) {
-        (response.error_code, response.error_message) = (denied, Some(DENIED.into()));
+        response.error_code = denied;
+        response.error_message = Some(DENIED.into());
         return Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?));
     }
     for update in request.feature_updates {
@@ -36,7 +37,8 @@ pub(crate) fn handle(
         };
         // Since Kafka 4.0, one refusal fails the whole request in every version.
         if response.error_code == ErrorCode::NONE {
-            (response.error_code, response.error_message) = (error_code, error_message.clone());
+            response.error_code = error_code;
+            response.error_message = error_message.clone();
         }
         if call.version < ONE_OUTCOME_FROM {
             let feature = update.feature;

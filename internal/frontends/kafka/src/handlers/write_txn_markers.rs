@@ -28,14 +28,16 @@ pub(crate) async fn answer(
 ) -> WriteTxnMarkersResponse {
     let is_operator = context.allows_silently(Operation::Alter, ResourceKind::Cluster, CLUSTER);
     let allowed = if is_operator { Ok(()) } else { context.check_cluster(Operation::ClusterAction) };
-    let (known, mut response) = (context.broker().topics(), WriteTxnMarkersResponse::default());
+    let known = context.broker().topics();
+    let mut response = WriteTxnMarkersResponse::default();
     for asked in request.markers {
         let outcome = if asked.transaction_result { Outcome::Commit } else { Outcome::Abort };
         let marker =
             Marker { producer: ProducerInstance::new(asked.producer_id, asked.producer_epoch), outcome };
         let mut topics = Vec::new();
         for topic in asked.topics {
-            let (found, mut partitions) = (known.named(&topic.name), Vec::new());
+            let found = known.named(&topic.name);
+            let mut partitions = Vec::new();
             for partition_index in topic.partition_indexes {
                 let error_code =
                     match allowed.map(|()| found.zip(found.and_then(|it| it.partition(partition_index)))) {

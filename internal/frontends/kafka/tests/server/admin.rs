@@ -46,7 +46,8 @@ fn producers_are_described_with_their_last_state() {
         .iter()
         .map(|topic| topic.partitions.iter().map(|partition| partition.error_code).collect())
         .collect();
-    let (unknown, repeated) = (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, ErrorCode::INVALID_REQUEST);
+    let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+    let repeated = ErrorCode::INVALID_REQUEST;
     assert_eq!(codes, [vec![repeated, ErrorCode::NONE, unknown], vec![unknown], vec![repeated]]);
 
     let request =
@@ -141,7 +142,8 @@ fn clients_get_an_id_and_are_asked_for_no_metrics() {
         metrics: vec![0; len].into(),
         ..PushTelemetryRequest::default()
     };
-    let (id, subscription) = (first.client_instance_id, first.subscription_id);
+    let id = first.client_instance_id;
+    let subscription = first.subscription_id;
     for (request, expected) in [
         (push(id, subscription, 0, 100), ErrorCode::NONE),
         (push(id, subscription, 4, 1 << 20), ErrorCode::NONE),

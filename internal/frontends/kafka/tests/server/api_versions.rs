@@ -183,7 +183,8 @@ fn a_client_that_expects_another_broker_must_bootstrap_again() {
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();
     let known = client.call(12, &ottla_protocol::messages::metadata::MetadataRequest::default());
-    let (cluster, node) = (known.cluster_id.unwrap(), known.brokers[0].node_id);
+    let cluster = known.cluster_id.unwrap();
+    let node = known.brokers[0].node_id;
     let mut ask = |cluster: &str, node_id| {
         client
             .call(5, &ApiVersionsRequest { cluster_id: Some(cluster.into()), node_id, ..named("a", "1") })

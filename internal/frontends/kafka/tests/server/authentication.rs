@@ -279,7 +279,9 @@ fn all_logins_of_a_site_share_its_turns_and_leaving_frees_none() {
     let gets_turn = async |peer, login, user: &str| {
         tokio::time::timeout(Duration::ZERO, attempt(peer, login).take_turn(user)).await.is_ok()
     };
-    let (peer, neighbour, stranger) = ("[2001:db8::1]:1", "[2001:db8:0:1::1]:1", "[2001:db8:1::1]:1");
+    let peer = "[2001:db8::1]:1";
+    let neighbour = "[2001:db8:0:1::1]:1";
+    let stranger = "[2001:db8:1::1]:1";
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
         for (number, login) in [Login::Request, Login::Connection].repeat(10).into_iter().enumerate() {
             let client_id = number.to_string();
@@ -309,7 +311,8 @@ fn clients_that_arrive_together_with_one_outdated_password_delay_nobody() {
     let passwords = Passwords::new(broker.broker().clone());
     let attempt =
         |peer: &str, login| passwords.attempt(peer.parse().unwrap(), login, Duration::from_secs(3600));
-    let (proxy, stranger) = ("192.0.2.1:1", "192.0.2.2:1");
+    let proxy = "192.0.2.1:1";
+    let stranger = "192.0.2.2:1";
     let fits = async |password: &[u8]| attempt(proxy, Login::Connection).check("alice", password).await;
     tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap().block_on(async {
         let old = || fits(b"old");

@@ -113,8 +113,10 @@ fn filters_select_by_name_default_and_type() {
     set(&mut client, &[("client-id", Some("c"))], &rate);
     set(&mut client, &[("client-id", Some("c")), ("user", Some("a"))], &rate);
     set(&mut client, &[("ip", Some("0:0:0:0:0:0:0:1"))], &[("connection_creation_rate", Some(7.0))]);
-    let (a, default) = ("user a consumer_byte_rate=1", "default user consumer_byte_rate=1");
-    let (both, c) = ("user a client-id c consumer_byte_rate=1", "client-id c consumer_byte_rate=1");
+    let a = "user a consumer_byte_rate=1";
+    let default = "default user consumer_byte_rate=1";
+    let both = "user a client-id c consumer_byte_rate=1";
+    let c = "client-id c consumer_byte_rate=1";
     let ip = "ip ::1 connection_creation_rate=7";
     let mut check = |filter: &[(&str, i8, Option<&str>)], strict, expected: &[&str]| {
         let mut found = list(&mut client, filter, strict);

@@ -18,7 +18,8 @@ fn request(key: u8, version: u8, body: &[u8]) -> Vec<u8> {
 
 /// The seeds: name, input, and the number of responses.
 fn seeds() -> Vec<(&'static str, Vec<u8>, usize)> {
-    let (versions, metadata) = (|| request(18, 0, b""), || request(3, 1, &[0xff; 4]));
+    let versions = || request(18, 0, b"");
+    let metadata = || request(3, 1, &[0xff; 4]);
     let shake =
         |version, name: &str| request(17, version, &[&[0, name.len() as u8], name.as_bytes()].concat());
     let say = |text: &str| request(36, 1, &sized(text.as_bytes()));

@@ -86,7 +86,8 @@ fn a_group_without_settings_keeps_a_job_after_five_quick_deliveries() {
 #[test]
 fn each_source_gets_a_new_partition_and_can_only_lengthen_the_retention() {
     let broker = TestBroker::start(&[]);
-    let (mut client, controller) = (broker.client(), broker.broker().controller());
+    let mut client = broker.client();
+    let controller = broker.broker().controller();
     let mut fail_in = |name, age, partition| {
         reject(broker.client(), "q", &create_with(&mut client, name, 1, &[("retention.ms", age)]), name);
         await_letter(&broker, "q", partition);
@@ -114,7 +115,8 @@ fn each_source_gets_a_new_partition_and_can_only_lengthen_the_retention() {
 fn groups_with_odd_or_colliding_names_get_topics_of_their_own() {
     let dir = scratch_dir();
     let broker = TestBroker::in_directory(dir.path(), &[]);
-    let (long, longest) = ("x".repeat(300), "ä".repeat(15_000));
+    let long = "x".repeat(300);
+    let longest = "ä".repeat(15_000);
     let groups = ["a.b", "a_b", "a b", "a/b", " \0,", &long, &format!("{long}y"), &longest];
     let topic = create(&mut broker.client(), "t", 1);
     let names = Vec::from_iter(groups.iter().enumerate().map(|(index, group)| {

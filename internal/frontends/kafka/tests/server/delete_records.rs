@@ -58,7 +58,8 @@ fn each_partition_has_its_error() {
     let topic = create(&mut client, "a", 2);
     produce(&mut client, 13, &topic, 0, &batch(&["1"]));
     create_with(&mut client, "compacted", 1, &[("cleanup.policy", "compact")]);
-    let (range, unknown) = (ErrorCode::OFFSET_OUT_OF_RANGE, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    let range = ErrorCode::OFFSET_OUT_OF_RANGE;
+    let unknown = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
     for version in DeleteRecordsRequest::VERSIONS {
         let mut delete = |topic: &str, offsets: &[(i32, i64)]| delete(&mut client, version, topic, offsets);
         assert_eq!(

@@ -54,8 +54,8 @@ fn an_interrupted_append_happens_once() {
         builder.build().unwrap()
     };
     for case in [Nothing, Appended, AppendedAndDeleted, AppendedAndExpired, TopicReplaced, ProducerFenced] {
-        let (dir, runtime) =
-            (tempfile::tempdir().unwrap(), tokio::runtime::Builder::new_current_thread().build().unwrap());
+        let dir = tempfile::tempdir().unwrap();
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let clock = Arc::new(SkippingClock(SystemClock::new(), AtomicU64::new(0)));
         let setup = Setup {
             clock: clock.clone(),
@@ -66,8 +66,8 @@ fn an_interrupted_append_happens_once() {
         let client = &mut broker.client();
         let now = create_with(client, "now", 1, &[("retention.ms", "-1")]);
         let later = create_with(client, "later", 1, &[("schedule.target", "now")]);
-        let (topic, outgoing) =
-            (broker.broker().topics().named("now").unwrap().clone(), numbered(&["a", "b"], 7, 0));
+        let topic = broker.broker().topics().named("now").unwrap().clone();
+        let outgoing = numbered(&["a", "b"], 7, 0);
         produce(client, 9, &now, 0, &numbered(&["other"], if case == ProducerFenced { 7 } else { 8 }, 1));
         if matches!(case, Appended | AppendedAndDeleted | AppendedAndExpired) {
             assert_eq!(produce(client, 9, &now, 0, &outgoing).base_offset, 1);

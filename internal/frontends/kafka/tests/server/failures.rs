@@ -58,9 +58,11 @@ fn paused_retention_is_a_condition_until_it_resumes() {
 
 #[test]
 fn an_invalid_stored_setting_is_a_condition_until_it_is_replaced() {
-    let (dir, name) = (tempfile::tempdir().unwrap(), "share.delivery.count.limit");
+    let dir = tempfile::tempdir().unwrap();
+    let name = "share.delivery.count.limit";
     let broker = TestBroker::in_directory(dir.path(), &[]);
-    let (owner, invalid) = (SettingsOwner::Group("q".into()), [(name.into(), "many".into())].into());
+    let owner = SettingsOwner::Group("q".into());
+    let invalid = [(name.into(), "many".into())].into();
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     assert!(runtime.block_on(broker.storage().settings().replace_settings(owner, invalid, 0)).unwrap());
     drop(broker);

@@ -142,7 +142,8 @@ fn a_fetch_does_not_wait_if_more_records_are_available() {
 #[test]
 fn deleting_a_topic_ends_waiting_fetches() {
     let broker = TestBroker::in_memory(&[]);
-    let (mut client, mut waiting) = (broker.client(), broker.client());
+    let mut client = broker.client();
+    let mut waiting = broker.client();
     let topic = create(&mut client, "a", 1);
     let log = broker.memory_log("a", 0);
     thread::scope(|scope| {

@@ -78,7 +78,8 @@ fn a_session_returns_only_changes() {
 #[test]
 fn a_waiting_fetch_is_woken_only_by_its_partitions() {
     let broker = TestBroker::start(&[]);
-    let (mut client, mut producer) = (broker.client(), broker.client());
+    let mut client = broker.client();
+    let mut producer = broker.client();
     let topic = create(&mut client, "t", 3);
     let batch = batch(&["a"]);
     let from = [(0, 0), (1, 0)];
@@ -95,7 +96,8 @@ fn a_waiting_fetch_is_woken_only_by_its_partitions() {
 #[test]
 fn a_fetch_waits_for_min_bytes() {
     let broker = TestBroker::start(&[]);
-    let (mut client, mut producer) = (broker.client(), broker.client());
+    let mut client = broker.client();
+    let mut producer = broker.client();
     let topic = create(&mut client, "t", 2);
     let batch = batch(&["a"]);
     let mut wanted = request(11, &topic, (0, -1), &[(0, 0), (1, 0)], Duration::from_secs(3000));
@@ -116,9 +118,12 @@ fn a_fetch_waits_for_min_bytes() {
 fn a_waiting_fetch_does_not_read_its_records_again_at_each_append() {
     for isolation_level in [0, 1] {
         let broker = TestBroker::in_memory(&[]);
-        let (mut client, mut producer) = (broker.client(), broker.client());
-        let (topic, batch) = (create(&mut client, "t", 1), batch(&["a"]));
-        let (log, bytes) = (broker.memory_log("t", 0), 100 * batch.len());
+        let mut client = broker.client();
+        let mut producer = broker.client();
+        let topic = create(&mut client, "t", 1);
+        let batch = batch(&["a"]);
+        let log = broker.memory_log("t", 0);
+        let bytes = 100 * batch.len();
         let wanted = request(11, &topic, (0, -1), &[(0, 0)], Duration::from_secs(3000));
         let sent = client.send(11, &FetchRequest { min_bytes: bytes as i32, isolation_level, ..wanted });
         assert!(eventually(|| log.is_watched()));
@@ -131,8 +136,10 @@ fn a_waiting_fetch_does_not_read_its_records_again_at_each_append() {
 #[test]
 fn a_full_response_ends_the_wait_for_min_bytes() {
     let broker = TestBroker::in_memory(&[]);
-    let (mut client, mut producer) = (broker.client(), broker.client());
-    let (topic, batch) = (create(&mut client, "t", 2), batch(&["a"]));
+    let mut client = broker.client();
+    let mut producer = broker.client();
+    let topic = create(&mut client, "t", 2);
+    let batch = batch(&["a"]);
     let wanted = request(11, &topic, (0, -1), &[(0, 0), (1, 0)], Duration::from_secs(3000));
     let max_bytes = batch.len() as i32 * 5 / 2;
     let sent = client.send(11, &FetchRequest { min_bytes: 1 << 20, max_bytes, ..wanted });
@@ -172,7 +179,8 @@ const LONG: Duration = Duration::from_secs(600);
 #[test]
 fn an_unknown_partition_does_not_end_the_wait() {
     let broker = TestBroker::start(&[]);
-    let (mut consumer, mut producer) = (broker.client(), broker.client());
+    let mut consumer = broker.client();
+    let mut producer = broker.client();
     let topic = create(&mut producer, "a", 1);
     for version in fetch::VERSIONS {
         let end = broker.broker().topics().named("a").unwrap().partitions[0].bounds().high_watermark.0;
@@ -209,7 +217,8 @@ fn a_fetch_truncated_by_a_limit_does_not_wait() {
     // A batch has 170 bytes. A segment may add a part of the next one, and the write-ahead log does not.
     assert!(matches!(partitions(&client.call(13, &of_partition))[..], [(0, 170 | 200)]));
     let mut of_answer = request(13, &topic, (0, -1), &[(0, 0), (1, 0)], LONG);
-    (of_answer.min_bytes, of_answer.max_bytes) = (1 << 20, 250);
+    of_answer.min_bytes = 1 << 20;
+    of_answer.max_bytes = 250;
     assert!(matches!(partitions(&client.call(13, &of_answer))[..], [(0, 170 | 250), (1, 0)]));
 }
 

@@ -42,7 +42,8 @@ fn segments(dir: &Path, base: i64) -> usize {
 fn freeze_and_delete(dir: &Path, patience: Patience, deletes_topic: bool) -> (TestBroker, TestClient) {
     let setup = Setup { settings: &["log.retention.check.interval.ms=200"], patience, ..Setup::default() };
     let broker = TestBroker::in_directory_with(dir, &setup);
-    let (mut client, mut frozen) = (broker.client(), broker.client());
+    let mut client = broker.client();
+    let mut frozen = broker.client();
     let topic =
         create_with(&mut client, "logs", PARTITIONS, &[("segment.bytes", "1048576"), ("retention.ms", "-1")]);
     let batch = large_batch(BATCH_BYTES, 7);
@@ -85,7 +86,8 @@ fn a_frozen_consumer_keeps_no_deleted_segment() {
 
 #[test]
 fn a_consumer_that_goes_on_in_time_gets_its_deleted_records() {
-    let (dir, patience) = (scratch_dir(), Patience { files: Duration::MAX, ..SHORT });
+    let dir = scratch_dir();
+    let patience = Patience { files: Duration::MAX, ..SHORT };
     let (_broker, frozen) = freeze_and_delete(dir.path(), patience, true);
     assert!(held_segments(dir.path()) > 0);
     assert_eq!(io::copy(&mut frozen.stream().take(RESPONSE_BYTES), &mut io::sink()).unwrap(), RESPONSE_BYTES);

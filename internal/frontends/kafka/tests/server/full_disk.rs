@@ -198,7 +198,8 @@ fn a_full_disk_refuses_only_records_and_only_until_space_is_freed() {
     let storage = LocalStorage::open(environment, dir.path(), &options).unwrap();
     let broker = TestBroker::over(storage, &Setup::default());
     let mut client = broker.client();
-    let (kept, large) = (create(&mut client, "kept", 1), create(&mut client, "large", 1));
+    let kept = create(&mut client, "kept", 1);
+    let large = create(&mut client, "large", 1);
     assert_eq!(produce(&mut client, 9, &kept, 0, &batch(&["1"])).error_code, ErrorCode::NONE);
 
     let value = "v".repeat(900 << 10);

@@ -96,7 +96,8 @@ fn groups_at_their_memory_limit_refuse_new_members() {
 #[test]
 fn groups_near_their_memory_limit_are_a_condition_until_members_leave() {
     let broker = broker_with(SMALL);
-    let (mut client, mut leaves) = (broker.client(), Vec::new());
+    let mut client = broker.client();
+    let mut leaves = Vec::new();
     while broker.measured("group-memory").is_empty() {
         assert!(leaves.len() < 100, "the members take more than the limit");
         let join = large(&format!("group-{}", leaves.len()), MIB / 8);

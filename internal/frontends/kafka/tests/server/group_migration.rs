@@ -24,7 +24,8 @@ use crate::{
 };
 
 fn of_orders(partitions: &[i32]) -> Vec<TopicPartition> {
-    let (topic, partitions) = ("orders".into(), partitions.to_vec());
+    let topic = "orders".into();
+    let partitions = partitions.to_vec();
     vec![TopicPartition { topic, partitions, ..TopicPartition::default() }]
 }
 

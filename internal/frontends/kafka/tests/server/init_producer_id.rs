@@ -34,7 +34,8 @@ fn ids_are_not_reused_after_a_restart() {
         let broker = TestBroker::in_directory(dir.path(), &[]);
         broker.client().call(5, &InitProducerIdRequest::default()).producer_id
     };
-    let (first, second) = (id(), id());
+    let first = id();
+    let second = id();
     assert!(second > first, "{first} {second}");
 }
 

@@ -36,7 +36,8 @@ fn filled(dir: &Path, sorting: Sorting, settings: &[&str]) -> (TestBroker, Topic
     let options = Options { sorting, run_bytes: 20_000, wal_file_bytes: 1 << 20, ..Options::default() };
     let storage = LocalStorage::open(environment, dir, &options).unwrap();
     let broker = TestBroker::over(storage, &Setup { settings, ..Setup::default() });
-    let (mut client, large) = (broker.client(), batch(&[&"x".repeat(VALUE_BYTES)]));
+    let mut client = broker.client();
+    let large = batch(&[&"x".repeat(VALUE_BYTES)]);
     let topic = create(&mut client, "t", 1);
     (0..100).for_each(|_| _ = produce(&mut client, 13, &topic, 0, &large));
     let log = broker.broker().topics().named("t").unwrap().partitions[0].clone();

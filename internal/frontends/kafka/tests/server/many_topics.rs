@@ -45,8 +45,10 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
 #[test]
 fn topics_are_published_once_per_batch() {
     let broker = TestBroker::start(&[]);
-    let (mut client, changes) = (broker.client(), broker.broker().catalog().topic_changes());
-    let (names, before) = (names(2 * TOPICS_PER_BATCH + 1), *changes.borrow());
+    let mut client = broker.client();
+    let changes = broker.broker().catalog().topic_changes();
+    let names = names(2 * TOPICS_PER_BATCH + 1);
+    let before = *changes.borrow();
     let expected: Vec<_> = names.iter().map(|name| (name.clone(), ErrorCode::NONE)).collect();
 
     let created = client.call(4, &creation(&names)).topics.into_iter();
@@ -62,8 +64,9 @@ fn topics_are_published_once_per_batch() {
 #[expect(clippy::disallowed_methods, reason = "the store does not tell when it has a row")]
 fn the_store_gets_a_whole_batch_before_it_answers() {
     let broker = TestBroker::start(&[]);
-    let (mut client, store, names) =
-        (broker.client(), broker.memory_storage().topics(), names(TOPICS_PER_BATCH));
+    let mut client = broker.client();
+    let store = broker.memory_storage().topics();
+    let names = names(TOPICS_PER_BATCH);
     for state in [TopicState::Live, TopicState::Deleting] {
         let held = block_on(store.hold_answers());
         if state == TopicState::Live {
@@ -106,7 +109,8 @@ fn topics_are_copied_only_while_a_reader_holds_them() {
 fn names_collide_within_a_batch_and_until_they_are_deleted() {
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();
-    let (created, collides) = (ErrorCode::NONE, ErrorCode::INVALID_TOPIC_EXCEPTION);
+    let created = ErrorCode::NONE;
+    let collides = ErrorCode::INVALID_TOPIC_EXCEPTION;
     assert_eq!(codes(&mut client, &["a.b_c", "a_b.c", "d_e"]), [created, collides, created]);
     assert_eq!(codes(&mut client, &["a_b_c", "a.b.c", "d.e"]), [collides; 3]);
     client.call(4, &deletion(&["a.b_c", "d_e"]));

@@ -87,7 +87,8 @@ fn large_requests_complete_although_others_stall() {
     liars.iter().for_each(lie);
     let honest: Vec<_> = (0..2)
         .map(|_| {
-            let (mut client, topic) = (broker.client(), topic.clone());
+            let mut client = broker.client();
+            let topic = topic.clone();
             thread::spawn(move || produce(&mut client, 9, &topic, 0, &large_batch(50_000_000, 7)))
         })
         .collect();
@@ -137,7 +138,8 @@ fn a_slow_request_is_accepted_while_memory_is_free() {
 #[test]
 fn idle_connections_are_closed_even_within_a_request() {
     let broker = TestBroker::start(&["connections.max.idle.ms=100"]);
-    let (silent, unfinished) = (broker.client(), broker.client());
+    let silent = broker.client();
+    let unfinished = broker.client();
     unfinished.stream().write_all(&[0, 0, 0, 9, 1]).unwrap();
     assert!(is_closed(silent.stream()) && is_closed(unfinished.stream()));
 }
@@ -223,7 +225,8 @@ fn check_slow_readers(broker: &TestBroker, topic: &Topic, all: &[Vec<u8>]) {
 fn requests_behind_unread_responses_give_their_memory_back() {
     let setup = Setup { settings: &["memory.budget=64MiB"], patience: SHORT, ..Setup::default() };
     let broker = TestBroker::over(MemoryStorage::new(MemoryOptions::default()), &setup);
-    let (mut client, mut stalled) = (broker.client(), broker.client());
+    let mut client = broker.client();
+    let mut stalled = broker.client();
     let topic = create_with(&mut client, "slow", 1, &[]);
     produce(&mut client, 9, &topic, 0, &large_batch(900_000, 7));
     rustix::net::sockopt::set_socket_recv_buffer_size(stalled.stream(), 64 << 10).unwrap();
@@ -247,7 +250,8 @@ fn a_client_that_downloads_a_response_is_not_idle() {
     rustix::net::sockopt::set_socket_recv_buffer_size(client.stream(), 64 << 10).unwrap();
     let _ = client.send(4, &fetch_request(&topic, 0..PARTITIONS));
     // This takes 4 s, and the socket's buffers hold less than half of it.
-    let (mut stream, mut piece) = (client.stream(), vec![0; 100_000]);
+    let mut stream = client.stream();
+    let mut piece = vec![0; 100_000];
     for _ in 0..100 {
         stream.read_exact(&mut piece).unwrap();
         thread::park_timeout(Duration::from_millis(40));
@@ -304,7 +308,8 @@ fn slow_uploads_stop_nobody_else_and_are_not_closed() {
     let frame = request_frame(1, 9, &produce_request(9, &topic, &[(0, large_batch(7_000_000, 7))]));
     let others_are_done = AtomicBool::new(false);
     let upload = || {
-        let (mut client, mut rest) = (broker.client(), &frame[..]);
+        let mut client = broker.client();
+        let mut rest = &frame[..];
         while !others_are_done.load(Ordering::Relaxed) && rest.len() > 2000 {
             client.write(&rest[..2000]);
             rest = &rest[2000..];
@@ -347,7 +352,9 @@ fn large_responses_wait_for_memory_and_small_ones_do_not() {
     }
     let memory = broker.broker().memory();
     let taken = memory.try_reserve(memory.free()).unwrap();
-    let (mut metadata, mut offsets, mut dirs) = (broker.client(), broker.client(), broker.client());
+    let mut metadata = broker.client();
+    let mut offsets = broker.client();
+    let mut dirs = broker.client();
     let all = metadata.send(9, &MetadataRequest { topics: None, ..MetadataRequest::default() });
     let asked = |name: &str, count| {
         let partition_indexes = (0..count).collect();
@@ -376,7 +383,8 @@ fn a_fast_producer_does_not_wait_for_a_queue_of_slow_uploads() {
     let topic = create_with(&mut client, "large", 1, &[("max.message.bytes", "8000000")]);
     let batch = large_batch(5_000_000, 7);
     let frame = request_frame(1, 9, &produce_request(9, &topic, &[(0, batch.clone())]));
-    let (mut uploads, is_done) = ([(); UPLOADS].map(|()| broker.client()), AtomicBool::new(false));
+    let mut uploads = [(); UPLOADS].map(|()| broker.client());
+    let is_done = AtomicBool::new(false);
     let connections = || broker.broker().metrics().connections.all().into_iter();
     thread::scope(|scope| {
         scope.spawn(|| {

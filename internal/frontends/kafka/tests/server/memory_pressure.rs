@@ -119,7 +119,8 @@ fn a_shortage_starves_no_partition_of_a_client_without_a_session() {
 #[test]
 fn a_wide_response_waits_for_its_memory() {
     let broker = TestBroker::in_memory(&[]);
-    let (mut client, memory) = (broker.client(), broker.broker().memory());
+    let mut client = broker.client();
+    let memory = broker.broker().memory();
     let topic = create_with(&mut client, "a", PARTITIONS, &[]);
     check_produced(&mut client, &topic, SMALL, 0);
     let taken = memory.try_reserve(memory.free()).unwrap();

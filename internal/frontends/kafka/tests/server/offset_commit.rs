@@ -173,7 +173,8 @@ fn member_commits_to_an_unknown_group_are_refused() {
 #[test]
 fn members_of_a_classic_group_commit_in_their_generation() {
     let broker = broker();
-    let (mut client, mut other) = (broker.client(), broker.client());
+    let mut client = broker.client();
+    let mut other = broker.client();
     let topic = create(&mut client, "orders", 1);
     let member = alone(&mut client, "readers");
     for version in BY_MEMBERS {

@@ -56,7 +56,8 @@ fn delete(client: &mut TestClient, group: &str, topics: &[(&str, &[i32])]) -> (E
 fn offsets_are_deleted_by_partition() {
     let broker = broker();
     let mut client = broker.client();
-    let (orders, payments) = (create(&mut client, "orders", 3), create(&mut client, "payments", 1));
+    let orders = create(&mut client, "orders", 3);
+    let payments = create(&mut client, "payments", 1);
     for partition in 0..3 {
         commit_one(&mut client, "readers", &orders, partition, 5);
     }
@@ -99,7 +100,8 @@ fn errors_of_the_group_apply_to_the_whole_response() {
 fn offsets_of_subscribed_topics_are_kept() {
     let broker = broker();
     let mut client = broker.client();
-    let (orders, payments) = (create(&mut client, "orders", 1), create(&mut client, "payments", 1));
+    let orders = create(&mut client, "orders", 1);
+    let payments = create(&mut client, "payments", 1);
     for group in ["classic", "new", "unreadable"] {
         commit_one(&mut client, group, &orders, 0, 5);
         commit_one(&mut client, group, &payments, 0, 5);

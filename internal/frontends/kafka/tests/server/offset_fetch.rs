@@ -104,7 +104,8 @@ fn named(version: i16, topic: &Topic, partitions: Vec<Partition>) -> (String, Uu
 fn every_version_returns_committed_offsets() {
     let broker = broker();
     let mut client = broker.client();
-    let (orders, payments) = (create(&mut client, "orders", 3), create(&mut client, "payments", 1));
+    let orders = create(&mut client, "orders", 3);
+    let payments = create(&mut client, "payments", 1);
     for id in ["readers", ""] {
         let remarked = OffsetCommitRequestPartition {
             committed_leader_epoch: 3,

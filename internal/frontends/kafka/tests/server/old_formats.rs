@@ -73,7 +73,8 @@ pub fn batches(bytes: Bytes) -> Vec<RecordBatch> {
 
 /// The values of messages in an old format, including those inside compressed messages.
 fn values(messages: &Bytes) -> Vec<String> {
-    let (mut rest, mut values) = (messages.clone(), Vec::new());
+    let mut rest = messages.clone();
+    let mut values = Vec::new();
     while !rest.is_empty() {
         let size = i32::from_be_bytes(*rest[8..].first_chunk().unwrap());
         let message = rest.split_to(12 + usize::try_from(size).unwrap());
@@ -219,7 +220,8 @@ fn zstd_is_converted_to_gzip_for_older_consumers() {
         produce(&mut client, 13, &topic, 0, &compressed(builder(&["v"]), codec));
     }
     for version in 4..=12 {
-        let (mut offset, mut read) = (0, Vec::new());
+        let mut offset = 0;
+        let mut read = Vec::new();
         while offset < 4 {
             for batch in batches(bytes(&fetch(&mut client, version, &topic, offset))) {
                 let (codec, records) = records(&batch);
@@ -261,7 +263,8 @@ fn a_response_converts_one_mebibyte_or_one_batch() {
 fn a_consumer_that_reads_nothing_holds_no_worker_and_loses_its_memory() {
     let setup = Setup { settings: &["memory.budget=32MiB"], patience: SHORT, ..Setup::default() };
     let broker = TestBroker::over(MemoryStorage::new(MemoryOptions::default()), &setup);
-    let (mut client, mut stalled) = (broker.client(), broker.client());
+    let mut client = broker.client();
+    let mut stalled = broker.client();
     let topic = create_with(&mut client, "a", 1, &[("max.message.bytes", "8388608")]);
     let value = "x".repeat(8_300_000);
     for codec in [Compression::None, Compression::Zstd] {
@@ -345,7 +348,8 @@ fn conversion_can_be_disabled() {
 #[test]
 fn an_old_consumer_waits_for_new_records() {
     let broker = TestBroker::start(&[]);
-    let (mut client, mut waiting) = (broker.client(), broker.client());
+    let mut client = broker.client();
+    let mut waiting = broker.client();
     let topic = create(&mut client, "a", 1);
     let partition = FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() };
     let topics = vec![FetchTopic { topic: "a".into(), partitions: vec![partition], ..FetchTopic::default() }];

@@ -185,8 +185,8 @@ fn a_view_applies_tombstones_while_its_topic_is_compacted() {
 #[test]
 fn a_batch_shares_the_memory_for_batches_with_its_view_batch() {
     let broker = TestBroker::start(&["memory.budget=32MiB"]);
-    let (client, settings) =
-        (&mut broker.client(), [("order.view", "all"), ("max.message.bytes", "30000000")]);
+    let client = &mut broker.client();
+    let settings = [("order.view", "all"), ("max.message.bytes", "30000000")];
     let topic = &create_with(client, "orders", 1, &settings);
     assert_eq!(produce(client, 9, topic, 0, &batch(&[&"x".repeat(4_000_000)])).error_code, Code::NONE);
     let refused = produce(client, 9, topic, 0, &batch(&[&"x".repeat(4_200_000)]));
@@ -294,7 +294,8 @@ fn plant(broker: &TestBroker, producer: Producer, log: Arc<dyn Log>, order_view:
 #[test]
 fn an_abort_in_the_view_ends_the_transaction_in_its_partitions() {
     let (broker, ref mut client, ref topic) = start(&[]);
-    let (live, orphan) = (Producer::start(client, "p"), Producer { name: "", id: 5000, epoch: 3 });
+    let live = Producer::start(client, "p");
+    let orphan = Producer { name: "", id: 5000, epoch: 3 };
     for partition in 0..2 {
         plant(&broker, orphan, log(&broker, "orders", partition), Some(log(&broker, "all", 0)));
     }

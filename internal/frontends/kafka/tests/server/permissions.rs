@@ -65,7 +65,8 @@ impl UserSessions {
         let settings = &[AUTHORIZER, "super.users=User:admin", "group.initial.rebalance.delay.ms=0"];
         let setup = Setup { settings, security, users, ..Setup::default() };
         let broker = TestBroker::over(MemoryStorage::new(MemoryOptions::default()), &setup);
-        let (admin, alice) = (client(&broker, "admin"), client(&broker, "alice"));
+        let admin = client(&broker, "admin");
+        let alice = client(&broker, "alice");
         Self { broker, admin, alice }
     }
 
@@ -246,7 +247,8 @@ fn a_client_without_permissions_cannot_find_out_what_exists() {
         for version in versions(entry) {
             let mut ask = |topic: &Topic, group: &'static str| {
                 let client = &mut sessions.alice;
-                let (topic, response) = (topic.clone(), String::new());
+                let topic = topic.clone();
+                let response = String::new();
                 let mut asking = Asking { client, version, topic, group, by_id: false, response };
                 (entry.ask)(&mut asking);
                 let names = [TOPIC, NO_TOPIC, GROUP, NO_GROUP];
@@ -333,7 +335,8 @@ fn a_member_does_not_learn_of_topics_that_it_may_not_see() {
     let mut sessions = UserSessions::new();
     let visible = create(&mut sessions.admin, "a-visible", 1);
     create(&mut sessions.admin, "a-hidden", 1);
-    let (group, topic) = ((Read, ResourceKind::Group, "regex"), (Describe, ResourceKind::Topic, "a-visible"));
+    let group = (Read, ResourceKind::Group, "regex");
+    let topic = (Describe, ResourceKind::Topic, "a-visible");
     sessions.grant(&[group, topic]);
     let request = ConsumerGroupHeartbeatRequest {
         group_id: "regex".into(),
@@ -467,7 +470,8 @@ fn a_collision_names_no_hidden_topic() {
 #[test]
 fn an_ordered_topic_and_its_view_need_permissions_together() {
     use crate::ordered_topics::{creating, delete, describing};
-    let (mut sessions, denied) = (UserSessions::new(), ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    let mut sessions = UserSessions::new();
+    let denied = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
     let mut needs_both = |operation, attempt: &dyn Fn(&mut TestClient) -> ErrorCode| {
         let [ordered, view] = ["ledger", "all"].map(|name| (operation, ResourceKind::Topic, name));
         for (needs, expected) in

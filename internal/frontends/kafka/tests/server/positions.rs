@@ -83,8 +83,8 @@ impl Site {
 
     /// Returns the offset of the first record.
     fn write(&mut self, partition: i32, count: usize) -> i64 {
-        let (record, mut batch) =
-            (NewRecord { timestamp: self.clock.wall(), ..Default::default() }, BatchBuilder::new());
+        let record = NewRecord { timestamp: self.clock.wall(), ..Default::default() };
+        let mut batch = BatchBuilder::new();
         (0..count).for_each(|_| batch.push(&record).unwrap());
         let answer = produce(&mut self.admin, 9, &self.orders, partition, &batch.build().unwrap());
         assert_eq!(answer.error_code, ErrorCode::NONE);
@@ -208,7 +208,8 @@ fn list_in_epoch(client: &mut TestClient, timestamp: i64, current_leader_epoch: 
 }
 
 fn greet_as(client: &mut TestClient, library: &str) {
-    let (client_software_name, client_software_version) = (library.into(), "1".into());
+    let client_software_name = library.into();
+    let client_software_version = "1".into();
     client
         .call(3, &ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() });
 }
@@ -230,7 +231,8 @@ fn a_topic_or_partition_that_is_younger_than_a_subscription_starts_at_its_first_
     for is_classic in [true, false] {
         let mut site = Site::new();
         site.write(0, 3);
-        let (mut consumer, topics) = (site.connect(), ["orders", "later"]);
+        let mut consumer = site.connect();
+        let topics = ["orders", "later"];
         if is_classic {
             let protocols = vec![members::protocol("range", members::subscription(&topics))];
             members::alone_as(
@@ -308,7 +310,8 @@ fn an_awaited_topic_keeps_its_first_record_for_a_group_that_returns_days_after_i
 #[test]
 fn a_connection_that_asks_for_several_groups_waits_for_no_topic() {
     let mut site = Site::new();
-    let (mut tool, groups) = (site.connect(), [GROUP, "shipping"]);
+    let mut tool = site.connect();
+    let groups = [GROUP, "shipping"];
     groups.iter().for_each(|group| ask_for_coordinator(&mut tool, group));
     ask_for_missing(&mut tool, "later");
     let later = create(&mut site.admin, "later", 1);

@@ -313,7 +313,8 @@ fn zstd_needs_version_7() {
 fn the_size_of_a_batch_is_limited() {
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();
-    let (fits, too_large) = (batch(&[&"x".repeat(100)]), batch(&[&"x".repeat(101)]));
+    let fits = batch(&[&"x".repeat(100)]);
+    let too_large = batch(&[&"x".repeat(101)]);
     let limit = fits.len().to_string();
     let topic = create_with(&mut client, "a", 1, &[("max.message.bytes", &limit)]);
     for (turn, version) in (0..).zip(VERSIONS) {
@@ -368,7 +369,8 @@ fn all_invalid_records_are_listed() {
         records.iter().for_each(|record| builder.push(record).unwrap());
         builder.build().unwrap()
     };
-    let (good, keyless) = (keyed(Some(b"k"), CREATED), keyed(None, CREATED));
+    let good = keyed(Some(b"k"), CREATED);
+    let keyless = keyed(None, CREATED);
     let late = keyed(Some(b"k"), CREATED - 1001);
     let mut refused = |records: &[NewRecord<'_>]| {
         let answer = produce(&mut client, LATEST, &topic, 0, &built(records));
@@ -470,7 +472,8 @@ fn high_watermark(client: &mut TestClient, topic: &Topic) -> i64 {
 fn responses_follow_the_commit_in_order() {
     let options = MemoryOptions { commits: Commits::Manual, ..MemoryOptions::default() };
     let broker = TestBroker::over(MemoryStorage::new(options), &Setup::default());
-    let (mut writer, mut reader) = (broker.client(), broker.client());
+    let mut writer = broker.client();
+    let mut reader = broker.client();
     let topic = create(&mut reader, "a", 1);
     for acks in [1, -1] {
         let before = high_watermark(&mut reader, &topic);

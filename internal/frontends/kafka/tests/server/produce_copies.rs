@@ -29,9 +29,11 @@ pub fn copy(client: &mut TestClient, topic: &Topic, batches: &[Bytes]) -> Result
 #[test]
 fn copies_must_continue_the_log() {
     let dir = tempfile::tempdir().unwrap();
-    let (memory, local) = (TestBroker::start(&[]), TestBroker::in_directory(dir.path(), &[]));
+    let memory = TestBroker::start(&[]);
+    let local = TestBroker::in_directory(dir.path(), &[]);
     for client in [&mut memory.client(), &mut local.client()] {
-        let (topic, misplaced) = (&create(client, "t", 1), Err(ErrorCode::OFFSET_OUT_OF_RANGE));
+        let topic = &create(client, "t", 1);
+        let misplaced = Err(ErrorCode::OFFSET_OUT_OF_RANGE);
         assert_eq!(
             copy(
                 client,
@@ -54,7 +56,9 @@ fn copies_must_continue_the_log() {
 fn invalid_copies_append_nothing() {
     let broker = TestBroker::start(&[]);
     let client = &mut broker.client();
-    let (topic, id, epoch) = (&create(client, "t", 1), ProducerId(0), ProducerEpoch(0));
+    let topic = &create(client, "t", 1);
+    let id = ProducerId(0);
+    let epoch = ProducerEpoch(0);
     for invalid in [
         vec![commit_batch(Offset(2), LeaderEpoch::NONE, TimestampMs::NONE, (id, epoch), 0)],
         vec![builder(&["a"]).base_offset(Offset(2)).producer(id, epoch, Sequence(0)).build().unwrap()],
@@ -78,7 +82,8 @@ fn a_fetch_starts_with_an_empty_batch_only_at_the_end() {
     let dir = tempfile::tempdir().unwrap();
     let broker = TestBroker::in_directory(dir.path(), &[]);
     let client = &mut broker.client();
-    let (topic, five) = (&create(client, "t", 1), |start| gap(Offset(start), 5, TimestampMs::NONE));
+    let topic = &create(client, "t", 1);
+    let five = |start| gap(Offset(start), 5, TimestampMs::NONE);
     assert_eq!(copy(client, topic, &[five(0), five(5), at(10), five(12)]), Ok(0));
     let firsts = [0, 7, 12].map(|fetch_offset| {
         let partitions = vec![FetchPartition { fetch_offset, partition_max_bytes: 1, ..Default::default() }];

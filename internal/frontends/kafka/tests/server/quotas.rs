@@ -65,7 +65,8 @@ fn a_producer_over_its_quota_is_answered_at_once_and_read_later() {
     set(&mut client, USER, &[("producer_byte_rate", Some(5000.0))]);
     let begun = SystemClock::new();
     // The client sends both requests without waiting.
-    let (first, second) = (client.send(12, &request), client.send(12, &request));
+    let first = client.send(12, &request);
+    let second = client.send(12, &request);
     // Closing its side does not shorten the wait.
     client.stream().shutdown(std::net::Shutdown::Write).unwrap();
     let first = client.receive(first);

@@ -315,8 +315,8 @@ fn no_batch_overtakes_one_that_waits_for_memory() {
         compressed(builder(&[value]).producer(ProducerId(5), ProducerEpoch(0), Sequence(sequence)), codec)
     };
     let both = [sent(&"x".repeat(900_000), 0, Compression::None), sent("y", 1, Compression::Zstd)];
-    let (workers, runtime) =
-        (broker.broker().workers(), tokio::runtime::Builder::new_current_thread().build().unwrap());
+    let workers = broker.broker().workers();
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let held = runtime.block_on(workers.run_and_keep(workers.limits().ordinary, |_| Ok::<_, Infallible>(())));
     let requests = both.map(|batch| client.send(LATEST, &produce_request(LATEST, &topic, &[(0, batch)])));
     assert!(eventually(|| workers.is_short()));

@@ -107,7 +107,8 @@ fn batches_that_java_splits_count_only_while_no_part_arrives() {
 
 #[test]
 fn a_missing_topic_and_a_full_disk_count_when_they_last() {
-    let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::at(CREATED)));
+    let dir = tempfile::tempdir().unwrap();
+    let clock = Arc::new(ManualClock::at(CREATED));
     let broker =
         TestBroker::in_directory_with(dir.path(), &Setup { clock: clock.clone(), ..Setup::default() });
     let send = || {

@@ -41,7 +41,8 @@ const NEVER: i64 = 253_402_300_799_000;
 
 /// A batch of records with a key, a value and a due time.
 pub fn scheduled(all: &[(Option<&str>, &str, i64)]) -> Bytes {
-    let (timestamp, mut builder) = (SystemClock::new().wall(), BatchBuilder::new());
+    let timestamp = SystemClock::new().wall();
+    let mut builder = BatchBuilder::new();
     for (key, value, time) in all {
         let time = time.to_string();
         let headers = [NewHeader { key: "deliver-at", value: Some(time.as_bytes()) }];
@@ -104,7 +105,8 @@ fn bounds(broker: &TestBroker, topic: &str, partition: usize) -> LogBounds {
 
 #[test]
 fn records_arrive_when_they_are_due_also_after_a_restart() {
-    let (dir, clock) = (tempfile::tempdir().unwrap(), SystemClock::new());
+    let dir = tempfile::tempdir().unwrap();
+    let clock = SystemClock::new();
     let broker = TestBroker::in_directory(dir.path(), &[]);
     let mut client = broker.client();
     let later = create_with(&mut client, "later", 1, &[("schedule.target", "now")]);
@@ -231,7 +233,8 @@ fn a_batch_that_cannot_be_passed_on_is_refused_and_an_earlier_one_blocks_nothing
 #[test]
 fn a_compressed_record_of_the_default_size_passes_with_the_smallest_budget_and_gets_the_codec_of_its_target()
 {
-    let (broker, value) = (TestBroker::start(&["memory.budget=32MiB"]), "x".repeat(1_000_000));
+    let broker = TestBroker::start(&["memory.budget=32MiB"]);
+    let value = "x".repeat(1_000_000);
     let mut client = broker.client();
     let later = create_with(&mut client, "later", 1, &[("schedule.target", "now")]);
     create_with(&mut client, "now", 1, &[("compression.type", "lz4")]);
@@ -281,7 +284,8 @@ fn an_unreadable_time_is_refused_and_an_earlier_one_is_due_at_once() {
 fn a_topic_for_dead_letters_cannot_have_a_schedule() {
     let settings = [("errors.deadletterqueue.group.enable", "true"), ("schedule.target", "now")];
     for first in 0..2 {
-        let (broker, (name, value)) = (TestBroker::start(&[]), settings[1 - first]);
+        let broker = TestBroker::start(&[]);
+        let (name, value) = settings[1 - first];
         let mut client = broker.client();
         create_with(&mut client, "later", 1, &[settings[first]]);
         assert!(refusal_to_set(&mut client, name, value).unwrap().ends_with("cannot have a schedule"));
@@ -351,7 +355,9 @@ fn a_record_above_the_largest_batch_of_its_target_is_compressed_or_refused_or_wa
     let mut client = broker.client();
     let later =
         create_with(&mut client, "later", 1, &[("schedule.target", "now"), ("max.message.bytes", "6000000")]);
-    let (random, mut builder, text) = (SeededRandom::new(1), BatchBuilder::new(), "x".repeat(4_300_000));
+    let random = SeededRandom::new(1);
+    let mut builder = BatchBuilder::new();
+    let text = "x".repeat(4_300_000);
     let noise = Vec::from_iter((0..text.len() / 8).flat_map(|_| random.next_u64().to_be_bytes()));
     builder.push(&NewRecord { value: Some(&noise), ..Default::default() }).unwrap();
     let noise = builder.build().unwrap();

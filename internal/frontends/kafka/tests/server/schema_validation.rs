@@ -38,7 +38,9 @@ fn packed(batch: Bytes, codec: Compression) -> Bytes {
 
 fn single(key: Option<&str>, value: Option<&str>, headers: &[(&str, &[u8])]) -> Bytes {
     let headers = Vec::from_iter(headers.iter().map(|(key, value)| NewHeader { key, value: Some(value) }));
-    let (mut batch, key, value) = (BatchBuilder::new(), key.map(str::as_bytes), value.map(str::as_bytes));
+    let mut batch = BatchBuilder::new();
+    let key = key.map(str::as_bytes);
+    let value = value.map(str::as_bytes);
     batch.push(&NewRecord { key, value, headers: &headers, ..NewRecord::default() }).unwrap();
     batch.build().unwrap()
 }
@@ -165,7 +167,8 @@ fn a_header_may_name_the_schema_and_the_message() {
     let json = broker.call_registry("GET", "/subjects/p-value/versions/1", String::new());
     let guid: Digest = json.split_once(r#""guid":""#).unwrap().1[..36].parse().unwrap();
     let header = |indexes: &[u8]| [&[1][..], &guid.0, indexes].concat();
-    let (topic, only_a) = (&create_with(client, "p", 1, &[IDS, PAYLOADS]), Some("\x0a\x01\x0a"));
+    let topic = &create_with(client, "p", 1, &[IDS, PAYLOADS]);
+    let only_a = Some("\x0a\x01\x0a");
     check(client, topic, single(None, only_a, &[(NAME, b"stale"), (NAME, &header(&[0]))]), Ok(()));
     check(client, topic, single(None, only_a, &[(NAME, &header(&[2, 2]))]), Err("does not fit schema 3"));
     check(client, topic, single(None, only_a, &[(NAME, &header(&[]))]), Err("lacks the message indexes"));

@@ -145,7 +145,8 @@ fn more_jobs_wait_than_a_window_holds_and_each_returns_once_after_a_restart() {
 fn a_missing_page_repeats_its_jobs_and_loses_none() {
     let broker = TestBroker::start(&[]);
     let (_, mut member) = fail_half(&broker, 4000);
-    let (store, route) = (broker.broker().storage().groups(), routes(&broker).remove(0).route);
+    let store = broker.broker().storage().groups();
+    let route = routes(&broker).remove(0).route;
     let first = wait(store.pending_records(&route, TimestampMs(0), 0)).unwrap()[0].0;
     wait(store.change_queues(vec![QueueChange::Remove(route.to_row(), vec![first])])).unwrap();
     configure(&mut broker.client(), &[("share.retry.backoff.ms", "0")]);

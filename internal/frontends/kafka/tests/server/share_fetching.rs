@@ -69,7 +69,8 @@ fn each_member_has_all_partitions_but_one_fetch_takes_only_its_part() {
 #[test]
 fn members_begin_at_different_partitions_and_take_long_backlogs_in_turn() {
     let broker = TestBroker::start(&[]);
-    let (topic, mut client) = (filled(&broker, 2, &batch(&["a"])), broker.client());
+    let topic = filled(&broker, 2, &batch(&["a"]));
+    let mut client = broker.client();
     (0..20).for_each(|index| _ = produce(&mut client, 9, &topic, index % 2, &batch(&["a"])));
     configure(&mut client, &[]);
     let mut members = ["one", "other"].map(|id| Member::join(&broker, id, &topic));
@@ -107,8 +108,10 @@ fn a_retry_sends_only_its_own_records_in_any_codec() {
     for codec in
         [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4, Compression::Zstd]
     {
-        let (broker, stored) = (TestBroker::in_memory(&[]), recompress(&whole, codec, 1 << 30).unwrap());
-        let (topic, mut client) = (filled(&broker, 1, &stored), broker.client());
+        let broker = TestBroker::in_memory(&[]);
+        let stored = recompress(&whole, codec, 1 << 30).unwrap();
+        let topic = filled(&broker, 1, &stored);
+        let mut client = broker.client();
         (0..2).for_each(|_| _ = produce(&mut client, 9, &topic, 0, &stored));
         configure(&mut client, &[]);
         let mut member = Member::join(&broker, "m", &topic);

@@ -54,7 +54,8 @@ pub struct Member {
 }
 
 pub fn heartbeat(id: &str, topic: &Topic, member_epoch: i32) -> ShareGroupHeartbeatRequest {
-    let (group_id, subscribed_topic_names) = ("q".into(), Some(vec![topic.name.into()]));
+    let group_id = "q".into();
+    let subscribed_topic_names = Some(vec![topic.name.into()]);
     ShareGroupHeartbeatRequest {
         group_id,
         member_id: id.into(),
@@ -285,7 +286,8 @@ fn by_default_a_group_skips_aborted_records_and_markers() {
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();
     let topic = create(&mut client, "t", 1);
-    let (mut producer, mut member) = (Producer::start(&mut client, "tx"), Member::join(&broker, "m", &topic));
+    let mut producer = Producer::start(&mut client, "tx");
+    let mut member = Member::join(&broker, "m", &topic);
     assert_eq!(member.take_now(), []);
     for committed in [false, true] {
         client.call(12, &producer.sending(12, &topic, 0, 0));
@@ -546,7 +548,8 @@ fn member_after_compaction(broker: &TestBroker, codec: Compression, is_kept: fn(
     let mut client = broker.client();
     let topic = create_with(&mut client, "t", 1, &[("retention.ms", "-1")]);
     configure(&mut client, &[]);
-    let (whole, kept) = (batch(&vec!["x"; 30_000]), Vec::from_iter((0..30_000).map(is_kept)));
+    let whole = batch(&vec!["x"; 30_000]);
+    let kept = Vec::from_iter((0..30_000).map(is_kept));
     let whole = recompress(&RecordBatch::parse(whole).unwrap(), codec, 8 << 20).unwrap();
     let compacted = BatchFilter::new(8 << 20).retain(&RecordBatch::parse(whole).unwrap(), &kept, None);
     copy(&mut client, &topic, &[compacted.unwrap()]).unwrap();
@@ -665,7 +668,8 @@ fn good_records_pass_those_in_back_off_also_after_a_restart_but_an_outage_stalls
 fn partitions_without_a_backlog_give_their_memory_to_others() {
     let broker = TestBroker::start(&[]);
     let mut client = broker.client();
-    let (topic, memory) = (create(&mut client, "t", 40), broker.broker().queues().memory());
+    let topic = create(&mut client, "t", 40);
+    let memory = broker.broker().queues().memory();
     configure(&mut client, &[]);
     // This leaves space for about ten queues.
     let taken = broker.broker().queues().reserve(memory.total() / 16 * 15 - 15_000).unwrap();
@@ -693,7 +697,8 @@ fn a_letter_waits_for_space_on_the_disk_and_ends_no_lock() {
     let broker = TestBroker::in_directory(dir.path(), &[]);
     let (mut client, topic) = start(&broker, &[("errors.deadletterqueue.topic.name", "dlq.t")]);
     create_with(&mut client, "dlq.t", 1, &[("errors.deadletterqueue.group.enable", "true")]);
-    let (mut member, storage) = (Member::join(&broker, "m", &topic), broker.broker().storage());
+    let mut member = Member::join(&broker, "m", &topic);
+    let storage = broker.broker().storage();
     member.take(500);
     storage.simulate_full_disk(true);
     assert!(eventually(|| storage.metrics().is_disk_full));

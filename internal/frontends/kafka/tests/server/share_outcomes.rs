@@ -96,7 +96,8 @@ fn deleted_jobs_are_reported_once_without_a_worker() {
 
 #[test]
 fn a_restart_keeps_the_report_of_deleted_jobs() {
-    let (dir, report) = (tempfile::tempdir().unwrap(), [r#"t-0 in group "q": deleted so far: 2"#]);
+    let dir = tempfile::tempdir().unwrap();
+    let report = [r#"t-0 in group "q": deleted so far: 2"#];
     let broker = TestBroker::in_directory(dir.path(), &[]);
     let mut client = broker.client();
     let topic = create_with(&mut client, "t", 1, &[("retention.ms", "-1")]);

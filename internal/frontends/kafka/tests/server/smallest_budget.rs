@@ -13,7 +13,8 @@ fn more_than_the_budget_passes_through_a_schedule_a_queue_and_its_dead_letters()
     const RECORDS: i64 = 36;
     let dir = tempfile::tempdir().unwrap();
     let broker = TestBroker::in_directory(dir.path(), &["memory.budget=32MiB"]);
-    let (client, large) = (&mut broker.client(), batch(&[&"x".repeat(1_000_000)]));
+    let client = &mut broker.client();
+    let large = batch(&[&"x".repeat(1_000_000)]);
     let later = create_with(client, "later", 1, &[("schedule.target", "jobs")]);
     for offset in 0..RECORDS {
         assert_eq!(produce(client, 9, &later, 0, &large).base_offset, offset);

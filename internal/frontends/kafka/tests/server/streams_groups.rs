@@ -225,7 +225,9 @@ fn transactions_commit_by_topic_id_and_stale_members_are_fenced() {
         (6, "app", topic.id, epoch, ErrorCode::NONE),
     ] {
         let mut request = producer.committing(group, "orders", 9);
-        (request.member_id, request.generation_id, request.topics[0].topic_id) = ("a".into(), epoch, id);
+        request.member_id = "a".into();
+        request.generation_id = epoch;
+        request.topics[0].topic_id = id;
         let answer = client.call(version, &request).topics.remove(0);
         assert_eq!((answer.partitions[0].error_code, answer.topic_id == id), (expected, version == 6));
     }

@@ -92,7 +92,8 @@ impl Site {
     }
 
     fn leave(&mut self, member: &Member) {
-        let (group_id, member_id) = (member.group.into(), member.id.clone());
+        let group_id = member.group.into();
+        let member_id = member.id.clone();
         let left = self.client.call(1, &LeaveGroupRequest { group_id, member_id, ..Default::default() });
         assert_eq!(left.error_code, ErrorCode::NONE);
     }
@@ -154,7 +155,8 @@ fn a_stopped_group_stays_stuck_across_a_restart_and_then_becomes_a_note() {
 fn one_outage_does_not_hide_the_next() {
     let dir = scratch_dir();
     let mut site = Site::new(dir.path());
-    let (topic, mut end) = (create(&mut site.client, "orders", 1), 0);
+    let topic = create(&mut site.client, "orders", 1);
+    let mut end = 0;
     for expected in [&["billing"][..], &["billing"], &[]] {
         commit_one(&mut site.client, "billing", &topic, 0, end);
         site.wait(0);
@@ -230,7 +232,8 @@ fn a_member_that_never_commits_is_judged_by_its_fetches() {
     for (is_failing, expected) in [(false, &[][..]), (true, &["reader"])] {
         let dir = scratch_dir();
         let mut site = Site::new(dir.path());
-        let (topic, mut end) = (create(&mut site.client, "orders", 1), 0);
+        let topic = create(&mut site.client, "orders", 1);
+        let mut end = 0;
         site.join("reader");
         for _ in 0..12 {
             let from = if is_failing { 0 } else { end };
@@ -535,7 +538,9 @@ fn a_healthy_site_has_no_warning_after_its_third_day() {
     );
     let mut producer =
         Producer { name: "job", id: -1, epoch: -1 }.init(&mut site.client, 5, 900_000).unwrap();
-    let (mut ends, mut paid, mut first_alerts) = ([0; 2], 0, 0);
+    let mut ends = [0; 2];
+    let mut paid = 0;
+    let mut first_alerts = 0;
     for minute in (0..sample_or_full(5, 30) * DAY).step_by(STEP as usize) {
         // The live consumers are one step behind.
         commit_one(&mut site.client, "live", &events, 0, ends[0]);

@@ -30,7 +30,8 @@ fn request(version: i16, topic: &Topic, count: i32, size: usize) -> ProduceReque
 fn a_request_beyond_the_budget_is_answered_like_any_other() {
     let broker = TestBroker::start(&["memory.budget=32MiB"]);
     let mut client = broker.client();
-    let (wide, narrow) = (create(&mut client, "wide", 40), create(&mut client, "narrow", 300));
+    let wide = create(&mut client, "wide", 40);
+    let narrow = create(&mut client, "narrow", 300);
     for (round, (version, size)) in
         [(3, 1_000_000), (8, 150_000), (9, 150_000), (13, 150_000)].into_iter().enumerate()
     {
@@ -42,7 +43,8 @@ fn a_request_beyond_the_budget_is_answered_like_any_other() {
         if version >= 9 {
             all.topic_data[0].partition_data[7].unknown_tagged_fields.insert(300, vec![1; 5000].into());
         }
-        let (sent, next) = (client.send(version, &all), client.send(9, &request(9, &wide, 0, 0)));
+        let sent = client.send(version, &all);
+        let next = client.send(9, &request(9, &wide, 0, 0));
         let expected = |count, empty| {
             Vec::from_iter((0..=count).map(|index| match index {
                 _ if index == count => (index, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, -1),
@@ -63,7 +65,8 @@ fn a_request_beyond_the_budget_is_answered_like_any_other() {
 
 #[test]
 fn a_batch_beyond_the_budget_is_refused_alone_and_with_the_reason() {
-    let (broker, log) = (TestBroker::start(&["memory.budget=32MiB"]), Log::from_now_on());
+    let broker = TestBroker::start(&["memory.budget=32MiB"]);
+    let log = Log::from_now_on();
     let mut client = broker.client();
     let topic = create_with(&mut client, "large", 3, &[("max.message.bytes", "50000000")]);
     let batches = [(0, batch(&["a"])), (1, large_batch(9_000_001, 7)), (2, large_batch(8_000_000, 7))];
@@ -109,7 +112,8 @@ fn a_malformed_request_closes_its_connection_and_frees_its_memory() {
 fn a_compressed_record_may_be_larger_than_the_memory_for_conversions() {
     let broker = TestBroker::start(&["memory.budget=32MiB"]);
     let mut client = broker.client();
-    let (mut builder, value) = (BatchBuilder::new(), vec![7; 20_000_000]);
+    let mut builder = BatchBuilder::new();
+    let value = vec![7; 20_000_000];
     let record =
         NewRecord { timestamp: TimestampMs(CREATED), key: Some(b"k"), value: Some(&value), headers: &[] };
     builder.push(&record).unwrap();

@@ -36,7 +36,8 @@ fn we_accept_the_same_reason_codes_as_the_oracle() {
     for start in [&[0x40, 3, 0, 1][..], &[0x50, 3, 0, 1], &[0x62, 3, 0, 1], &[0x70, 3, 0, 1], &[0xe0, 1]] {
         for code in 0..=255 {
             let packet = [start, &[code]].concat();
-            let (ours, theirs) = (Packet::decode(&packet, Version::V5), ask_oracle(&packet, Version::V5));
+            let ours = Packet::decode(&packet, Version::V5);
+            let theirs = ask_oracle(&packet, Version::V5);
             assert_eq!(ours.is_ok(), theirs.is_ok(), "{packet:02x?}");
         }
     }

@@ -35,7 +35,9 @@ fn connack() {
             properties.topic_alias_max.map(Property::TopicAliasMaximum),
             properties.reason_string.as_deref().map(Property::ReasonString),
         ];
-        let (mut out, has_session, reason) = (Vec::new(), values.flag(), Reason(reason_code as u8));
+        let mut out = Vec::new();
+        let has_session = values.flag();
+        let reason = Reason(reason_code as u8);
         encode::connack(&mut out, version, has_session, reason, &list(&single, &properties.user_properties));
         let code = match reason_code {
             v5::ConnectReasonCode::Success => v3::ConnectReturnCode::Accepted,
@@ -84,7 +86,9 @@ fn acks() {
         // The oracle has types for each of the four answers.
         macro_rules! ack {
             ($kind:ident, $packet:ident, $code:ident) => {
-                let (mut out, id, code) = (Vec::new(), values.id(), values.code(v5::$code::from_u8));
+                let mut out = Vec::new();
+                let id = values.id();
+                let code = values.code(v5::$code::from_u8);
                 encode::ack(&mut out, version, Ack::$kind, id.value(), Reason(code as u8));
                 check(&out, version, v3::Packet::$packet(id), v5::$packet::new(id, code));
             };
@@ -99,7 +103,8 @@ fn acks() {
 #[test]
 fn suback() {
     for_each_seed(|values, version| {
-        let (mut out, pid) = (Vec::new(), values.id());
+        let mut out = Vec::new();
+        let pid = values.id();
         let codes = values.list(|it| it.code(v5::SubscribeReasonCode::from_u8)).repeat(values.pick(&[1, 50]));
         encode::suback(
             &mut out,
@@ -117,7 +122,8 @@ fn suback() {
 #[test]
 fn unsuback() {
     for_each_seed(|values, version| {
-        let (mut out, id) = (Vec::new(), values.id());
+        let mut out = Vec::new();
+        let id = values.id();
         let codes = values.list(|it| it.code(v5::UnsubscribeReasonCode::from_u8));
         encode::unsuback(
             &mut out,
@@ -141,8 +147,10 @@ fn pingresp() {
 #[test]
 fn disconnect() {
     for_each_seed(|values, version| {
-        let (mut out, reason_code) = (Vec::new(), values.code(v5::DisconnectReasonCode::from_u8));
-        let (reason_string, user_properties) = (values.maybe(Values::text), values.user_properties());
+        let mut out = Vec::new();
+        let reason_code = values.code(v5::DisconnectReasonCode::from_u8);
+        let reason_string = values.maybe(Values::text);
+        let user_properties = values.user_properties();
         let ours = list(&[reason_string.as_deref().map(Property::ReasonString)], &user_properties);
         encode::disconnect(&mut out, version, Reason(reason_code as u8), &ours);
         if version != Version::V5 {
@@ -176,7 +184,9 @@ fn check_publish(message: v5::Publish, version: Version) {
         properties.response_topic.as_deref().map(Property::ResponseTopic),
         properties.correlation_data.as_deref().map(Property::CorrelationData),
     ];
-    let (mut out, mut first, mut more) = (Vec::new(), Vec::new(), Vec::new());
+    let mut out = Vec::new();
+    let mut first = Vec::new();
+    let mut more = Vec::new();
     if version == Version::V5 {
         for (at, property) in list(&single, &properties.user_properties).into_iter().enumerate() {
             property.encode(if at < 2 { &mut first } else { &mut more });

@@ -99,7 +99,8 @@ impl Values {
     }
 
     pub fn filter(&mut self) -> TopicFilter {
-        let (start, levels) = (self.pick(&["", "$share/g/"]), self.list(|it| it.pick(&["a", "", "+", "ß"])));
+        let start = self.pick(&["", "$share/g/"]);
+        let levels = self.list(|it| it.pick(&["a", "", "+", "ß"]));
         format!("{start}{}/{}", levels.join("/"), self.pick(&["#", "+", "f"])).as_str().try_into().unwrap()
     }
 
@@ -110,7 +111,8 @@ impl Values {
 
     /// A message with the properties that both clients and servers send.
     pub fn message(&mut self) -> v5::Publish {
-        let (id, payload_is_utf8) = (self.id(), self.maybe(Self::flag));
+        let id = self.id();
+        let payload_is_utf8 = self.maybe(Self::flag);
         let qos_pid = self.pick(&[QosPid::Level0, QosPid::Level1(id), QosPid::Level2(id)]);
         v5::Publish {
             dup: self.flag() && qos_pid != QosPid::Level0,

@@ -75,7 +75,8 @@ async fn handshake(
     client_id: &mut Option<Box<str>>,
 ) -> Result<Box<Connection>, Ending> {
     drop(waiting);
-    let (broker, protocol) = (server.broker(), if tls.is_some() { "MQTT_SSL" } else { "MQTT" });
+    let broker = server.broker();
+    let protocol = if tls.is_some() { "MQTT_SSL" } else { "MQTT" };
     let listed = broker.metrics().connections.add(peer, protocol, &security.name, broker.clock().wall());
     // The time limit ends with the packet. After that, the client waits for the server.
     let Opened { mut input, mut output, packet_len, certified, foreign_origin } = tokio::select! {
@@ -111,7 +112,8 @@ async fn handshake(
             let version = Connect::version(packet).unwrap_or(Version::V311);
             let invalid = [Reason::MALFORMED_PACKET, Reason::PROTOCOL_ERROR, Reason::TOPIC_NAME_INVALID];
             let limit = Connect::decode(packet).ok().and_then(|it| it.properties.maximum_packet_size);
-            let (limit, mut connack) = (limit.map_or(usize::MAX, |limit| limit as usize), Vec::new());
+            let limit = limit.map_or(usize::MAX, |limit| limit as usize);
+            let mut connack = Vec::new();
             encode::connack(&mut connack, version, false, reason, explanation(&why, limit).as_slice());
             if (version == Version::V5 || !invalid.contains(&reason)) && connack.len() <= limit {
                 output.after(None).append(&mut connack);
@@ -142,13 +144,16 @@ async fn read_connect(
             },
         )?,
     };
-    let (mut input, mut output) = (Input::new(stream.reader), Output::new(stream.writer, &server.memory));
-    let (mut foreign_origin, mut may_upgrade) = (None, true);
+    let mut input = Input::new(stream.reader);
+    let mut output = Output::new(stream.writer, &server.memory);
+    let mut foreign_origin = None;
+    let mut may_upgrade = true;
     loop {
         if may_upgrade && input.bytes().starts_with(b"G") {
             match upgrade(input.bytes(), &server.broker().settings().mqtt.origins) {
                 Ok(Some(upgrade)) => {
-                    (foreign_origin, may_upgrade) = (upgrade.foreign_origin, false);
+                    foreign_origin = upgrade.foreign_origin;
+                    may_upgrade = false;
                     input.consume(upgrade.request_len);
                     input.begin_frames()?;
                     output.add_http(upgrade.response, true);
@@ -247,13 +252,15 @@ async fn validate_will(
     let Some(will) = connect.will.map(|it| it.message).filter(|it| is_allowed(it.topic)) else {
         return Ok(());
     };
-    let (broker, (name, key)) = (server.broker(), server.config.routes.topic_and_key(will.topic));
+    let broker = server.broker();
+    let (name, key) = server.config.routes.topic_and_key(will.topic);
     let Some(validator) = broker.topics().named(name).and_then(|it| broker.writer().validator(it)) else {
         return Ok(());
     };
     let Err(error) = Box::pin(server.validate(validator, &key, &will)).await else { return Ok(()) };
     error.report(broker, name, &format!("the will of the MQTT {}", listed.describe()));
-    let (reason, why) = (error.reason(), error.why("its will"));
+    let reason = error.reason();
+    let why = error.why("its will");
     if connect.version == Version::V5 || reason == Reason::SERVER_BUSY {
         return Err(Ending::Refused(reason, why.into()));
     }
@@ -309,7 +316,9 @@ fn admit(
             error.report(server.broker(), name, "an MQTT will");
             return Err(Ending::Refused(Reason::QUOTA_EXCEEDED, error.why("its will").into()));
         }
-        let (topic, properties, payload) = (topic.into(), will.encoded_properties.into(), payload.into());
+        let topic = topic.into();
+        let properties = will.encoded_properties.into();
+        let payload = payload.into();
         Ok::<_, Ending>(Box::new(Will {
             topic,
             qos,
@@ -353,8 +362,8 @@ fn admit(
         assigned.as_deref().map(Property::AssignedClientId),
     ];
     let told = Vec::from_iter(told.into_iter().flatten());
-    let (packet_bytes_max, mut connack) =
-        (properties.maximum_packet_size.map_or(usize::MAX, |it| it as usize), Vec::new());
+    let packet_bytes_max = properties.maximum_packet_size.map_or(usize::MAX, |it| it as usize);
+    let mut connack = Vec::new();
     encode::connack(&mut connack, version, false, Reason::SUCCESS, &told);
     if connack.len() > packet_bytes_max {
         return Err(Ending::Refused(

@@ -154,7 +154,8 @@ impl Input {
     }
 
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Result<usize, Ending>> {
-        let (have, space) = (self.buffer.len(), self.buffer.capacity() - self.buffer.len());
+        let have = self.buffer.len();
+        let space = self.buffer.capacity() - self.buffer.len();
         let read = self.reader.poll_read(context, &mut self.buffer);
         unframe(&mut self.frames, &mut self.buffer, have)?;
         let is_full = self.buffer.len() == have + space;
@@ -190,8 +191,9 @@ impl Input {
             if self.held.is_wanted()
                 && self.arriving_since.take_if(|since| since.elapsed() > SLOW_ARRIVAL).is_some()
             {
-                let (network, len, first) =
-                    (network.clone(), self.buffer.capacity(), mem::take(&mut self.buffer));
+                let network = network.clone();
+                let len = self.buffer.capacity();
+                let first = mem::take(&mut self.buffer);
                 self.pace.note(len, Duration::MAX);
                 self.moving = Some(Box::pin(async move { begin_in_spool(&network, len, first).await }));
             }
@@ -204,7 +206,8 @@ impl Input {
             Some(mut held) => {
                 let mut buffer = held.take();
                 buffer.extend_from_slice(&self.buffer);
-                (self.buffer, self.held) = (buffer, held);
+                self.buffer = buffer;
+                self.held = held;
             }
             None => {
                 let first = mem::take(&mut self.buffer);
@@ -216,10 +219,13 @@ impl Input {
     fn continue_in(&mut self, destination: Destination) {
         match destination {
             Destination::Buffer(buffer, held) => {
-                (self.buffer, self.held, self.arriving_since) = (buffer, held, Some(Instant::now()));
+                self.buffer = buffer;
+                self.held = held;
+                self.arriving_since = Some(Instant::now());
             }
             Destination::LastBuffer(buffer, held) => {
-                (self.buffer, self.held) = (buffer, held.unwrap_or_else(|| mem::take(&mut self.held)));
+                self.buffer = buffer;
+                self.held = held.unwrap_or_else(|| mem::take(&mut self.held));
             }
             Destination::Spool(spooled, len) => {
                 (self.spooled, self.held) = (Some((spooled, len)), FrameBuffer::default())

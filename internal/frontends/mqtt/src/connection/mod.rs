@@ -136,7 +136,8 @@ pub(crate) async fn serve(
     accepted: Box<Accepted<ListenerSecurity>>,
     _alive: mpsc::Sender<()>,
 ) {
-    let (peer, mut client_id) = (accepted.peer, None);
+    let peer = accepted.peer;
+    let mut client_id = None;
     // The boxes keep the state of the start and of the end out of each idle connection's task.
     let ending = match Box::pin(connect::connect(&server, accepted, &mut client_id)).await {
         Ok(mut connection) => {
@@ -172,12 +173,14 @@ pub(crate) async fn serve(
 
 impl Connection {
     fn new(input: Input, output: Output, mut client: Client, open: OpenConnection) -> Self {
-        let (now, server) = (Instant::now(), client.server.clone());
+        let now = Instant::now();
+        let server = client.server.clone();
         client.count_published(0);
         for subscription in &server.hub.borrow().sessions[client.session].subscriptions {
             client.has_no_local |= subscription.options.no_local;
         }
-        let (reading, writing) = (Progress::new(now), Progress::new(now));
+        let reading = Progress::new(now);
+        let writing = Progress::new(now);
         Self { input, output, client, heard_at: now, reading, writing, _open: open }
     }
 
@@ -229,7 +232,8 @@ impl Connection {
 
     /// Reads once, and handles the complete packets. It is ready if nothing would wake the task for the next ones.
     fn read(&mut self, context: &mut Context<'_>, now: Instant) -> Poll<Result<(), Ending>> {
-        let (server, mut has_read) = (self.client.server.clone(), false);
+        let server = self.client.server.clone();
+        let mut has_read = false;
         loop {
             if let Some(pause) = &mut self.client.pause {
                 self.heard_at = now;
@@ -240,7 +244,8 @@ impl Connection {
                 return Poll::Ready(Ok(()));
             }
             if self.client.poll_quota(context, self.input.bytes(), &mut self.output).is_pending() {
-                (self.heard_at, self.reading) = (now, Progress::new(now));
+                self.heard_at = now;
+                self.reading = Progress::new(now);
                 return Poll::Pending;
             }
             if let Some(packet) = self.input.packet(server.packet_bytes_max)? {

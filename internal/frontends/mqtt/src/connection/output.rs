@@ -187,7 +187,8 @@ impl Output {
             if self.is_broken || self.written == first.len() {
                 let len = first.len();
                 self.chunks.pop_front();
-                (self.written, self.earlier_bytes) = (0, self.earlier_bytes.saturating_sub(len));
+                self.written = 0;
+                self.earlier_bytes = self.earlier_bytes.saturating_sub(len);
             }
         }
         self.chunks = VecDeque::new();

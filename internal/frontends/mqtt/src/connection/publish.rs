@@ -90,7 +90,8 @@ impl Treatment {
 
 pub(super) fn check_name(name: &str) -> Result<(), Ending> {
     names::is_name(name).then_some(()).ok_or_else(|| {
-        let (bytes, levels) = (names::NAME_BYTES_MAX, names::LEVELS_MAX);
+        let bytes = names::NAME_BYTES_MAX;
+        let levels = names::LEVELS_MAX;
         let why = format!("a topic name has 1 to {bytes} bytes, at most {levels} levels, and no wildcard");
         Ending::Refused(Reason::TOPIC_NAME_INVALID, why.into())
     })
@@ -130,8 +131,8 @@ impl Client {
         let topic = alias.map_or(received.topic, |at| &self.aliases[at]);
         check_name(topic)?;
         let message = &Publish { topic, ..*received };
-        let (server, kind) =
-            (&self.server, if message.qos == QoS::ExactlyOnce { Ack::PubRec } else { Ack::PubAck });
+        let server = &self.server;
+        let kind = if message.qos == QoS::ExactlyOnce { Ack::PubRec } else { Ack::PubAck };
         let stored_in = || server.broker().topics().named(server.config.routes.topic_of(topic)).cloned();
         if message.retain
             && !self.has_paused
@@ -163,7 +164,8 @@ impl Client {
                 return Ok(Flow::Wait(Box::pin(async move { drop(sender.send(verdict.await)) })));
             }
             Ok(Stored::NeedsTopic) => {
-                let (broker, name) = (server.broker().clone(), server.config.routes.topic_of(topic).clone());
+                let broker = server.broker().clone();
+                let name = server.config.routes.topic_of(topic).clone();
                 return Ok(Flow::Wait(Box::pin(async move { drop(create_topic(&broker, &name).await) })));
             }
             Err(refusal) => {
@@ -333,9 +335,11 @@ impl Client {
     ) -> Result<Stored, (RefusedFor, Refusal)> {
         // The will of an earlier connection may have waited for its topic or for the disk.
         self.server.publish_wills();
-        let (server, hub) = (&self.server, &mut *self.server.hub.borrow_mut());
+        let server = &self.server;
+        let hub = &mut *self.server.hub.borrow_mut();
         server.check_publish(&self.identity, message.topic).map_err(|it| (RefusedFor::Permission, it))?;
-        let (session, has_receipt) = (&mut hub.sessions[self.session], message.qos == QoS::ExactlyOnce);
+        let session = &mut hub.sessions[self.session];
+        let has_receipt = message.qos == QoS::ExactlyOnce;
         if has_receipt
             && session.receipts.open.len() >= RECEIPTS_MIN
             && !server.memory.has_space(Use::Clients, 0)

@@ -52,11 +52,13 @@ impl Client {
                 filters.clone().any(|(text, _)| session.active(text).is_some_and(|it| it.is_scanning));
             return Ok(self.wait_for_earlier_messages(replaces_scan));
         }
-        let (hub, figures) = (&mut *server.hub.borrow_mut(), &mut *server.figures.borrow_mut());
+        let hub = &mut *server.hub.borrow_mut();
+        let figures = &mut *server.figures.borrow_mut();
         if filters.clone().any(|(text, _)| text.starts_with(SYS)) {
             server.update_figures(figures, hub);
         }
-        let (began, mut reasons) = (hub.share_positions(hub.current_positions()), Vec::new());
+        let began = hub.share_positions(hub.current_positions());
+        let mut reasons = Vec::new();
         for (text, options) in filters {
             let added = self.add_subscription(hub, Subscription::new(text, options, identifier));
             reasons.push(added.err().unwrap_or(Reason(options.qos as u8)));
@@ -101,7 +103,8 @@ impl Client {
         let server = self.server.clone();
         let hub = &mut *server.hub.borrow_mut();
         let limit = if server.memory.is_short() { 1 } else { OUTPUT_BYTES };
-        let (mut properties, mut handled) = (Vec::new(), 0);
+        let mut properties = Vec::new();
+        let mut handled = 0;
         while output.len() < limit && handled < ENTRIES_AT_ONCE {
             let Some(entry) = hub.next_entry(self.session).cloned() else { return false };
             self.send(hub, entry, &mut properties, output);

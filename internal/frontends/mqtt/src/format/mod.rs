@@ -125,7 +125,8 @@ pub(crate) fn expiry_of_retained(value: &[u8]) -> Option<TimestampMs> {
 /// A retained message without its topic and its body, and that body.
 pub(crate) fn retained_head(value: &[u8]) -> Option<(Message, &[u8])> {
     let rest = &mut value.strip_prefix(&[RETAINED_VERSION])?;
-    let (location, qos) = (location(rest)?, qos(rest)?);
+    let location = location(rest)?;
+    let qos = qos(rest)?;
     let expires = list(rest, |rest| rest.try_get_i64().ok().map(TimestampMs))?.pop();
     let payload_at = rest.try_get_u32().ok().map(|len| len as usize).filter(|len| *len <= rest.len())?;
     Some((Message { payload_at, expires, ..Message::retained(location, "", qos, b"") }, rest))

@@ -17,7 +17,8 @@ pub(crate) fn put_list<T>(
     items: impl IntoIterator<Item = T>,
     mut put: impl FnMut(&mut Vec<u8>, T),
 ) {
-    let (at, mut count) = (out.len(), 0u32);
+    let at = out.len();
+    let mut count = 0u32;
     out.put_u32(0);
     for item in items {
         put(out, item);

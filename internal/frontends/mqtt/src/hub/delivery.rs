@@ -17,7 +17,8 @@ impl Hub {
         self.want_refill(id);
         let session = &mut self.sessions[id];
         session.queue.trim();
-        let (queue, window) = (&session.queue, session.link.as_ref()?.window);
+        let queue = &session.queue;
+        let window = session.link.as_ref()?.window;
         let fits =
             |it: &Entry| queue.sent < window || it.qos == QoS::AtMostOnce || it.stage == Stage::Release;
         queue.entries.get(queue.sent).filter(|it| !it.needs_message() && fits(it) && !session.holds_back(it))
@@ -70,7 +71,8 @@ impl Hub {
             (Ack::PubRec, Some((at, QoS::ExactlyOnce, _))) if reason.is_failure() => self.complete(id, at),
             (Ack::PubRec, Some((at, QoS::ExactlyOnce, _))) => {
                 (queue.entries[at].stage, queue.entries[at].message) = (Stage::Release, None);
-                let (was_sent, saved) = (at < queue.sent, self.save_if_persistent(id));
+                let was_sent = at < queue.sent;
+                let saved = self.save_if_persistent(id);
                 return Ok(was_sent.then_some((Reason::SUCCESS, saved)));
             }
             (Ack::PubRec, None) if !reason.is_failure() => {
@@ -94,7 +96,8 @@ impl Hub {
 impl Entry {
     /// Gives up the message. Returns whether the entry must stay, because the client may wait for the release of its packet id.
     pub(crate) fn give_up(&mut self) -> bool {
-        (self.stage, self.message) = (Stage::Release, None);
+        self.stage = Stage::Release;
+        self.message = None;
         self.qos == QoS::ExactlyOnce && self.id != 0
     }
 }

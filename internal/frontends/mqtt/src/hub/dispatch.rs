@@ -73,13 +73,15 @@ impl Hub {
 
     /// Gives a message of QoS 0 that has no record to its subscribers.
     pub(crate) fn dispatch_figure(&mut self, message: Message) {
-        let (matches, message) = (self.subscribers_of(&message), message.share(&self.memory));
+        let matches = self.subscribers_of(&message);
+        let message = message.share(&self.memory);
         matches.into_iter().for_each(|found| self.offer_figure(found.session, found.entry(&message, true)));
     }
 
     /// Adds such a message to a queue, unless that is full or nobody listens.
     pub(crate) fn offer_figure(&mut self, id: SessionId, entry: Entry) {
-        let (is_attended, session) = (self.is_attended(id), &mut self.sessions[id]);
+        let is_attended = self.is_attended(id);
+        let session = &mut self.sessions[id];
         let ready = session.ready();
         if is_attended && session.queue.has_space(ready, &self.memory, true) {
             session.queue.insert(ready, entry);
@@ -88,7 +90,8 @@ impl Hub {
     }
 
     fn subscribers_of(&mut self, message: &Message) -> Vec<Match> {
-        let (mut matches, mut filters) = (std::mem::take(&mut self.matches), 0);
+        let mut matches = std::mem::take(&mut self.matches);
+        let mut filters = 0;
         self.tree.for_each_match(&message.topic, &mut |shape, subscribers| {
             filters += usize::from(!subscribers.is_empty());
             matches.extend(subscribers.iter().filter_map(|(&session, options)| match *options {
@@ -115,13 +118,15 @@ impl Hub {
     }
 
     fn offer(&mut self, id: SessionId, mut entry: Entry) {
-        let (location, is_reliable) = (entry.location, entry.qos != QoS::AtMostOnce);
+        let location = entry.location;
+        let is_reliable = entry.qos != QoS::AtMostOnce;
         let is_attended = self.is_attended(id);
         if self.saved_at.get(&id).is_some_and(|seen| seen.covers(location)) || !(is_reliable || is_attended) {
             return;
         }
         let queue = &mut self.sessions[id].queue;
-        let (waiting, is_behind) = (queue.waiting(), is_reliable && queue.is_behind(location.log));
+        let waiting = queue.waiting();
+        let is_behind = is_reliable && queue.is_behind(location.log);
         // The copies of a message stay together, because the backlog would repeat all of them.
         let is_further_copy = queue.entries.back().is_some_and(|last| last.location == location);
         if !is_behind

@@ -55,7 +55,10 @@ impl Hub {
         self.connected += 1;
         let session = &mut self.sessions[id];
         session.queue.resume(link.window);
-        (session.link, session.left_at, session.expiry, session.will) = (Some(link), None, expiry, will);
+        session.link = Some(link);
+        session.left_at = None;
+        session.expiry = expiry;
+        session.will = will;
         self.reclaim_returned(id);
         self.sessions[id].recount();
         Some((id, found.is_some()))
@@ -66,7 +69,8 @@ impl Hub {
         let now = self.now();
         let is_linked = |session: &&mut Session| session.link.as_ref().is_some_and(|it| Rc::ptr_eq(it, link));
         let Some(session) = self.sessions.get_mut(id).filter(is_linked) else { return };
-        (session.link, session.left_at) = (None, Some(now));
+        session.link = None;
+        session.left_at = Some(now);
         session.returned = session.borrowed_ids().collect();
         self.events.iter_mut().for_each(|events| events.push(Event::new(&session.key, link, Some(why))));
         self.connected -= 1;
@@ -101,7 +105,8 @@ impl Hub {
     /// Publishes the will of an absent session and ends the session, as far as that is due. Then sets its next deadline.
     pub(crate) fn meet_deadline(&mut self, id: SessionId) {
         self.clear_deadline(id);
-        let (now, session) = (self.now(), &mut self.sessions[id]);
+        let now = self.now();
+        let session = &mut self.sessions[id];
         let Some(left_at) = session.left_at else { return };
         if after(left_at, session.expiry) <= now {
             return self.end_session(id);

@@ -99,10 +99,8 @@ impl Parked {
         if self.shapes.is_empty() || message.qos == QoS::AtMostOnce {
             return false;
         }
-        let (levels, shapes) = (
-            message.topic.bytes().filter(|byte| *byte == b'/').count() + 1,
-            std::mem::take(&mut self.shapes),
-        );
+        let levels = message.topic.bytes().filter(|byte| *byte == b'/').count() + 1;
+        let shapes = std::mem::take(&mut self.shapes);
         let mut has_matched = false;
         for shape in shapes.keys().filter(|shape| shape.fits(levels)) {
             let hash = hash(shape.levels_for(&message.topic));

@@ -115,7 +115,8 @@ impl Queue {
 
     /// Whether another entry fits behind this many waiting ones.
     pub(super) fn has_space(&self, waiting: usize, memory: &Memory, is_attended: bool) -> bool {
-        let (len, capacity) = (self.entries.len(), self.entries.capacity());
+        let len = self.entries.len();
+        let capacity = self.entries.capacity();
         (is_attended && waiting < WAITING_MIN)
             || (waiting < WAITING_MAX
                 && (len < capacity || memory.has_space(Use::Queues, len * size_of::<Entry>())))
@@ -158,7 +159,8 @@ impl Queue {
 
     /// Removes the entries for which `keep` returns `false`. It also learns whether an entry was sent.
     pub(super) fn retain(&mut self, mut keep: impl FnMut(&mut Entry, bool) -> bool) {
-        let (mut at, sent) = (0, self.sent);
+        let mut at = 0;
+        let sent = self.sent;
         self.entries.retain_mut(|entry| {
             at += 1;
             let is_kept = keep(entry, at <= sent);

@@ -126,7 +126,8 @@ impl Hub {
 
     /// Gives waiting entries their messages. Those whose records are gone are dropped.
     pub(crate) fn load_records(&mut self, id: SessionId, from: Location, page: Page<Message>) {
-        let (memory, mut gone) = (&self.memory, Vec::new());
+        let memory = &self.memory;
+        let mut gone = Vec::new();
         let mut messages =
             Vec::from_iter(page.items.into_iter().map(|it| (it.location.offset, Some(it), None)));
         self.sessions[id].queue.retain(|entry, was_sent| {

@@ -68,8 +68,8 @@ impl NewRetained {
     /// Keeps a message, or removes the one of its topic if it is empty.
     pub(super) fn put(&mut self, message: &Message) {
         if let Some(replayed) = &mut self.replayed {
-            let (hash, this) =
-                (replayed.hasher().hash_one(&message.topic), (message.location.log, message.time));
+            let hash = replayed.hasher().hash_one(&message.topic);
+            let this = (message.location.log, message.time);
             let last = replayed.entry(hash).or_insert(this);
             if last.0 != this.0 && last.1 > this.1 {
                 return;
@@ -188,7 +188,8 @@ impl Hub {
     /// Continues the scans of a session that was saved. Its subscriptions must be installed.
     pub(super) fn restore_scans(&mut self, id: SessionId, saved: Option<SavedScans>) {
         let Some(SavedScans { began, first }) = saved else { return };
-        let (began, session) = (self.share_positions(began), &mut self.sessions[id]);
+        let began = self.share_positions(began);
+        let session = &mut self.sessions[id];
         let scanning = session.subscriptions.iter().filter(|it| it.is_scanning);
         let mut filters = VecDeque::from_iter(scanning.map(|it| (it.text.clone(), began.clone())));
         let from = first.and_then(|(first, from)| {
@@ -210,7 +211,8 @@ impl Hub {
 
     /// Adds the result of a request to the queue. It has a page for each of the first filters.
     pub(crate) fn continue_scans(&mut self, id: SessionId, request: &ScanRequest, pages: Vec<ScanPage>) {
-        let (session, mut from) = (&mut self.sessions[id], request.from.as_ref());
+        let session = &mut self.sessions[id];
+        let mut from = request.from.as_ref();
         for ((filter, began), page) in request.filters.iter().zip(pages) {
             // The session may have changed during the read.
             let is_next = session.scans.as_deref().is_some_and(|scans| {
@@ -221,8 +223,8 @@ impl Hub {
             let Some(at) = session.find(filter).ok().filter(|_| is_next) else { break };
             let mut ready = session.ready();
             for message in page.messages.into_iter().filter(|message| !message.has_expired(&self.clock)) {
-                let (location, qos) =
-                    (message.location, message.qos.min(session.subscriptions[at].options.qos));
+                let location = message.location;
+                let qos = message.qos.min(session.subscriptions[at].options.qos);
                 let identifier = session.subscriptions[at].identifier;
                 let is_queued = || {
                     (qos != QoS::AtMostOnce && session.subscriptions[at].options_at(location).is_some())

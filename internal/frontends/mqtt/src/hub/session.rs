@@ -397,7 +397,8 @@ impl Subscription {
             let resumed = resumed.as_ref().map_or(&[][..], Positions::locations);
             size_of::<History>() + size_of_val(since.locations()) + size_of_val(until) + size_of_val(resumed)
         });
-        let (text, levels) = (self.text.len(), self.text.split('/').count());
+        let text = self.text.len();
+        let levels = self.text.split('/').count();
         ((SUBSCRIPTION_BYTES + text + history) as u32, (LEVEL_BYTES * levels + text) as u32)
     }
 }

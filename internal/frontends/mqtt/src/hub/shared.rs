@@ -104,7 +104,8 @@ impl Hub {
 
     /// Makes the entries that a member has been sent its own. The client may still acknowledge them after it has unsubscribed.
     pub(super) fn keep_sent(&mut self, group: SessionId, member: SessionId) {
-        let (key, session) = (self.sessions[group].key.clone(), &mut self.sessions[member]);
+        let key = self.sessions[group].key.clone();
+        let session = &mut self.sessions[member];
         let entries = &mut session.queue.entries;
         session.kept.retain(|(_, kept)| {
             entries.iter().any(|entry| (entry.id, entry.location) == (kept.id, kept.location))
@@ -125,7 +126,8 @@ impl Hub {
                 .iter()
                 .any(|it| (it.id, it.location) == (kept.id, kept.location));
             if let Some(group) = self.sessions.find(&key).filter(|_| is_open) {
-                let (queue, (qos, retain)) = (&mut self.sessions[group].queue, kept.original);
+                let queue = &mut self.sessions[group].queue;
+                let (qos, retain) = kept.original;
                 queue.entries.push_front(Entry::new(kept.location, None, qos, retain));
                 queue.recount();
                 self.save_soon(group);
@@ -265,7 +267,8 @@ impl Hub {
         if entry.qos != QoS::AtMostOnce {
             self.mark_dirty(group);
         }
-        let (qos, retain) = (entry.qos.min(options.qos), entry.retain && options.retain_as_published);
+        let qos = entry.qos.min(options.qos);
+        let retain = entry.retain && options.retain_as_published;
         self.sessions[member].queue.push(Entry {
             group: Some(group),
             identifier,

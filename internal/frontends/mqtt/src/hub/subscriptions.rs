@@ -35,8 +35,8 @@ impl Session {
     fn count_subscription(&mut self, subscription: &Subscription, is_added: bool) {
         let (own, filter) = subscription.bytes();
         let change = if is_added { u32::saturating_add } else { u32::saturating_sub };
-        (self.subscription_bytes, self.filter_bytes) =
-            (change(self.subscription_bytes, own), change(self.filter_bytes, filter));
+        self.subscription_bytes = change(self.subscription_bytes, own);
+        self.filter_bytes = change(self.filter_bytes, filter);
         self.change_part(subscription.part());
     }
 }
@@ -49,10 +49,8 @@ impl Hub {
             new.history = self.positions_for(&session.queue.backlog).map(History::since);
             new.number = session.next_number;
             let (own, filter) = new.bytes();
-            let (bytes, before) = (
-                (own + filter) as usize,
-                session.subscription_bytes as usize + session.filter_bytes as usize,
-            );
+            let bytes = (own + filter) as usize;
+            let before = session.subscription_bytes as usize + session.filter_bytes as usize;
             let reserve = self.behind_reserve(&new.text).saturating_sub(session.behind_reserve);
             // A shared subscription may need a session of its own.
             if before + bytes > self.memory.plan().subscriptions
@@ -107,7 +105,8 @@ impl Hub {
             }
         }
         self.tree_charge.set(self.tree.bytes());
-        let (reserve, session) = (self.behind_reserve(&subscription.text), &mut self.sessions[id]);
+        let reserve = self.behind_reserve(&subscription.text);
+        let session = &mut self.sessions[id];
         session.behind_reserve = session.behind_reserve.max(reserve);
         session.next_number = session.next_number.max(subscription.number.saturating_add(1));
         session.may_have_ended |= subscription.has_ended;

@@ -62,7 +62,9 @@ impl Database {
 
     /// From now on, the journal has yet to save each change, and a failed one is undone.
     pub(crate) fn finish_loading(&mut self) -> Result<()> {
-        (self.taken, self.saved, self.is_loading) = (self.last_id, self.last_id, false);
+        self.taken = self.last_id;
+        self.saved = self.last_id;
+        self.is_loading = false;
         self.sql.execute_batch("COMMIT; PRAGMA journal_mode = MEMORY")
     }
 

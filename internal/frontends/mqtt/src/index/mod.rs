@@ -120,7 +120,8 @@ impl IndexGuard<'_> {
 fn creator(broker: &Arc<Broker>) -> impl FnOnce() -> Result<Database, IndexError> + use<> {
     let dirs = broker.env().temporary_dirs();
     // Several brokers of one process can have the same seed.
-    let (process, now) = (std::process::id(), broker.clock().wall().0);
+    let process = std::process::id();
+    let now = broker.clock().wall().0;
     let name = format!("ottla-mqtt-index-{process}-{:x}-{now:x}", Arc::as_ptr(broker).addr());
     move || {
         let none = Err(io::Error::from(io::ErrorKind::NotFound).into());

@@ -48,7 +48,8 @@ impl ScanLimits {
 impl Database {
     /// One page for each filter, until they make a refill together. The first filter continues at `from`.
     pub(crate) fn scan_all(&self, filters: &[String], mut from: Option<String>) -> Result<Vec<ScanPage>> {
-        let (mut limits, mut pages) = (ScanLimits::new(128), Vec::new());
+        let mut limits = ScanLimits::new(128);
+        let mut pages = Vec::new();
         for filter in filters {
             pages.push(self.scan(filter, from.take(), &mut limits)?);
             if limits.are_reached() {
@@ -65,12 +66,14 @@ impl Database {
         from: Option<String>,
         limits: &mut ScanLimits,
     ) -> Result<ScanPage> {
-        let (prefix, mut page) = (names::prefix(filter), ScanPage::default());
+        let prefix = names::prefix(filter);
+        let mut page = ScanPage::default();
         let mut from = from.filter(|from| **from > *prefix).unwrap_or_else(|| prefix.into());
         let mut keys = self.sql.prepare_cached("SELECT key, id FROM state WHERE key >= ? ORDER BY key")?;
         let mut values = self.sql.prepare_cached("SELECT value FROM state WHERE id = ?")?;
         'seeks: loop {
-            let (mut rows, mut steps) = (keys.query([[RETAINED, &from].concat()])?, 0);
+            let mut rows = keys.query([[RETAINED, &from].concat()])?;
+            let mut steps = 0;
             while let Some(row) = rows.next()? {
                 let name = row.get_ref(0)?.as_str()?.strip_prefix(RETAINED);
                 let Some(name) = name.filter(|name| name.starts_with(prefix)) else { break };
@@ -97,7 +100,8 @@ impl Database {
                         .saturating_sub(message.as_ref().map_or(0, |it| name.len() + it.body.len()));
                     page.messages.extend(message);
                 } else if let Some(candidate) = next_candidate(filter, name) {
-                    (from, steps) = (candidate, 0);
+                    from = candidate;
+                    steps = 0;
                 } else {
                     break;
                 }
@@ -113,7 +117,8 @@ fn next_candidate(filter: &str, name: &str) -> Option<String> {
     if name.starts_with('$') && filter.starts_with(['+', '#']) {
         return Some("%".into());
     }
-    let (mut wanted, mut parent_len) = (filter.split('/'), 0);
+    let mut wanted = filter.split('/');
+    let mut parent_len = 0;
     for level in name.split('/') {
         let parent = &name[..parent_len];
         // `0` is the character after `/`.
@@ -165,7 +170,8 @@ mod tests {
         topics.sort();
         let db = database(&topics);
         for filter in all(&["", "a", "a-", "$a", "+", "#"]).into_iter().filter(|it| names::is_filter(it)) {
-            let (mut found, mut from) = (Vec::new(), None);
+            let mut found = Vec::new();
+            let mut from = None;
             loop {
                 let page =
                     db.scan(&filter, from, &mut ScanLimits { names: 9, ..ScanLimits::new(5) }).unwrap();

@@ -38,7 +38,8 @@ impl Database {
 
     /// Stores or removes a part of a session's subscriptions. Without a part, it can only remove the session's own row.
     pub(crate) fn put_part(&self, key: &str, part: Option<u32>, value: Option<&[u8]>) -> Result<()> {
-        let (key, part) = (key.as_bytes(), part.map_or(SESSION_ROW, i64::from));
+        let key = key.as_bytes();
+        let part = part.map_or(SESSION_ROW, i64::from);
         match value {
             Some(value) => {
                 self.execute("REPLACE INTO sessions VALUES (?, ?, NULL, NULL, ?)", params![key, part, value])
@@ -58,7 +59,8 @@ impl Database {
     pub(crate) fn session(&self, key: &str) -> Result<Option<ParkedSession>> {
         let mut statement =
             self.sql.prepare_cached("SELECT part, left_at, due, value FROM sessions WHERE key = ?")?;
-        let (mut rows, mut found) = (statement.query([key.as_bytes()])?, None);
+        let mut rows = statement.query([key.as_bytes()])?;
+        let mut found = None;
         while let Some(row) = rows.next()? {
             let session = found.get_or_insert_with(|| ParkedSession::new(key, Vec::new()));
             match u32::try_from(row.get::<_, i64>(0)?) {
@@ -101,7 +103,9 @@ impl Database {
 
 impl ParkedSession {
     pub(crate) fn new(key: &str, value: Vec<u8>) -> Self {
-        let (left_at, due, matches) = (TimestampMs(0), TimestampMs(0), Backlog::default());
+        let left_at = TimestampMs(0);
+        let due = TimestampMs(0);
+        let matches = Backlog::default();
         Self { key: key.into(), left_at, due, value, parts: Vec::new(), matches }
     }
 

@@ -86,14 +86,16 @@ impl Database {
         let after = Some(std::mem::take(&mut self.swept)).filter(|key| !key.is_empty());
         let mut statement =
             self.sql.prepare_cached("SELECT key, value FROM state WHERE key > ? ORDER BY key LIMIT ?")?;
-        let (mut rows, mut found) =
-            (statement.query(params![after.as_deref().unwrap_or(MATCHES), STEP])?, Vec::new());
-        let (mut count, mut bytes) = (0, 0);
+        let mut rows = statement.query(params![after.as_deref().unwrap_or(MATCHES), STEP])?;
+        let mut found = Vec::new();
+        let mut count = 0;
+        let mut bytes = 0;
         while let Some(row) = rows.next()? {
             let key = row.get_ref(0)?.as_str()?;
             let Some(hash) = format::hash_of_key(key) else { break };
             let matches = row.get_ref(1)?.as_blob_or_null()?.and_then(format::decode_matches);
-            (count, bytes) = (count + 1, bytes + matches.as_ref().map_or(0, Backlog::bytes));
+            count += 1;
+            bytes += matches.as_ref().map_or(0, Backlog::bytes);
             found.extend(matches.map(|matches| (hash, matches)));
             if count == STEP || bytes > 256 << 10 {
                 self.swept = key.into();
@@ -123,16 +125,20 @@ impl Database {
         let mut statement = self.sql.prepare_cached(
             "SELECT id, key, value FROM state WHERE id > ? AND id <= ? ORDER BY id LIMIT ?",
         )?;
-        let (mut rows, mut found, mut bytes) = (statement.query([self.taken, last_id, STEP])?, Vec::new(), 0);
+        let mut rows = statement.query([self.taken, last_id, STEP])?;
+        let mut found = Vec::new();
+        let mut bytes = 0;
         while bytes < bytes_max
             && let Some(row) = rows.next()?
         {
             let (key, value): Row = (row.get(1)?, row.get(2)?);
-            (self.taken, bytes) = (row.get(0)?, bytes + key.len() + value.as_ref().map_or(0, Vec::len));
+            self.taken = row.get(0)?;
+            bytes = bytes + key.len() + value.as_ref().map_or(0, Vec::len);
             found.push((key, value));
         }
         if found.is_empty() {
-            (self.taken, self.saved) = (last_id, last_id);
+            self.taken = last_id;
+            self.saved = last_id;
         }
         Ok(found)
     }

@@ -15,7 +15,8 @@ pub fn imported_logs<'a>(
     timestamp: TimestampMs,
 ) -> Result<Bytes, Box<dyn Error>> {
     let old_ids: BTreeMap<_, _> = old_ids.into_iter().map(|(new, old)| (*new, *old)).collect();
-    let (mut batch, value) = (BatchBuilder::new(), encode_imported(&old_ids));
+    let mut batch = BatchBuilder::new();
+    let value = encode_imported(&old_ids);
     batch.push(&NewRecord {
         timestamp,
         key: Some(IMPORTED.as_bytes()),

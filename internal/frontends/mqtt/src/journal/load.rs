@@ -57,7 +57,9 @@ pub(crate) async fn check(
     reader: &RecordReader,
     journal: &Arc<dyn Log>,
 ) -> Result<(LogIds, Option<RouteHistory>), StartError> {
-    let (mut offsets, mut ids, mut routes) = (all_offsets(journal), LogIds::default(), None);
+    let mut offsets = all_offsets(journal);
+    let mut ids = LogIds::default();
+    let mut routes = None;
     let reader = reader.for_own_state();
     while !offsets.is_empty() {
         let page = reader.read(journal, request(&offsets), |record| {
@@ -93,8 +95,9 @@ pub(crate) async fn check(
 impl Server {
     /// Builds the index from the journal. Returns the checkpoint.
     pub(super) async fn load(&self, ends: &LogEnds) -> Result<Vec<Followed>, Box<dyn Error>> {
-        let (broker, journal, mut index) =
-            (self.broker(), &self.journal.partitions[0], self.index.lock().await);
+        let broker = self.broker();
+        let journal = &self.journal.partitions[0];
+        let mut index = self.index.lock().await;
         index.create(broker).await?;
         // No client needs memory yet.
         let cache_bytes = self.memory.plan().index_cache;
@@ -103,7 +106,8 @@ impl Server {
         self.hub.borrow_mut().doubts_downtime = is_clock_doubted(&time);
         let mut loader =
             Loader { ends: ends.clone(), now, time, checkpoint: Vec::new(), moved: BTreeMap::new() };
-        let (reader, mut offsets) = (broker.reader().for_own_state(), all_offsets(journal));
+        let reader = broker.reader().for_own_state();
+        let mut offsets = all_offsets(journal);
         while !offsets.is_empty() {
             let page = reader.read(journal, request(&offsets), |record| {
                 let key = str::from_utf8(record.key?).ok()?;
@@ -179,7 +183,8 @@ impl LogEnds {
         &self,
         SavedSession { session, subscriptions, scans, seen }: &mut SavedSession,
     ) -> bool {
-        let (queue, mut has_changed) = (&mut session.queue, false);
+        let queue = &mut session.queue;
+        let mut has_changed = false;
         let histories = subscriptions.iter_mut().flat_map(|subscription| &mut subscription.history);
         let histories = histories.flat_map(|it| {
             [Some(&mut it.since), it.earlier.as_mut().map(|(_, until)| until), it.resumed.as_mut()]
@@ -257,7 +262,8 @@ mod tests {
             (vec![(1, Stage::Publish), (2, Stage::Release)], &[at(5)][..])
         );
 
-        let (dir, now) = (tempfile::tempdir().unwrap(), TimestampMs(0));
+        let dir = tempfile::tempdir().unwrap();
+        let now = TimestampMs(0);
         let mut db = Database::create(&dir.path().join("index")).unwrap();
         let clock = Arc::new(ManualClock::at(now.0));
         let time = TimeJudge::new(clock.clone(), Conditions::new(clock));

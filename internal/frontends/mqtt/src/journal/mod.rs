@@ -292,7 +292,8 @@ impl Hub {
     }
 
     fn encode(&self, id: SessionId, seen: &Positions) -> Vec<u8> {
-        let (session, mut entries) = (&self.sessions[id], self.lent(id));
+        let session = &self.sessions[id];
+        let mut entries = self.lent(id);
         entries.extend(session.queue.entries.iter().filter(|entry| entry.group.is_none()));
         entries.retain(|entry| entry.qos != QoS::AtMostOnce);
         let left_at =

@@ -121,7 +121,9 @@ impl Server {
             let mut next = saved;
             ends.clamp(&mut next);
             self.hub.borrow_mut().positions.entry(next.log).and_modify(|it| {
-                (it.next, it.saved, it.checked_from) = (next.offset, Some(saved.offset), checked_from);
+                it.next = next.offset;
+                it.saved = Some(saved.offset);
+                it.checked_from = checked_from;
             });
         }
         let publishers = self.install_needed(ends).await?;
@@ -141,9 +143,11 @@ impl Server {
             needed.extend(due.iter().filter_map(|parked| decode(parked, &self.memory)));
         }
         needed.sort_by_key(|saved| !saved.session.is_group());
-        let (hub, mut publishers) = (&mut *self.hub.borrow_mut(), Publishers::new());
+        let hub = &mut *self.hub.borrow_mut();
+        let mut publishers = Publishers::new();
         for mut saved in needed {
-            let (has_changed, seen) = (ends.clamp_session(&mut saved), saved.seen.clone());
+            let has_changed = ends.clamp_session(&mut saved);
+            let seen = saved.seen.clone();
             let id = hub.install_saved(saved);
             hub.saved_at.insert(id, seen);
             let session = &mut hub.sessions[id];
@@ -209,7 +213,8 @@ impl Server {
 
 impl Hub {
     fn finish_replay(&mut self) {
-        (self.saved_at, self.retained.replayed) = (HashMap::new(), None);
+        self.saved_at = HashMap::new();
+        self.retained.replayed = None;
         self.end_empty_groups();
         for id in self.sessions.ids() {
             if let Some(session) = self.sessions.get_mut(id) {

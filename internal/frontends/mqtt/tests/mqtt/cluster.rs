@@ -45,7 +45,8 @@ fn flood(mut client: Client, round: u64) -> Vec<String> {
 #[test]
 fn takeovers_under_load_lose_nothing_and_repeat_nothing_with_qos_2() {
     simulate(2, |seed| {
-        let (random, mut site) = (SeededRandom::new(seed), Site::start(&[Kind::Plain]));
+        let random = SeededRandom::new(seed);
+        let mut site = Site::start(&[Kind::Plain]);
         site.config.checkpoint_interval = Duration::from_millis([50, 60_000][seed as usize % 2]);
         (0..2).for_each(|_| site.join(Kind::Mqtt));
         add_partitions(site.active(), 3);
@@ -57,10 +58,12 @@ fn takeovers_under_load_lose_nothing_and_repeat_nothing_with_qos_2() {
         let mut flooded = BTreeSet::new();
         for round in 0..4 {
             let member = site.remove_active();
-            let (address, host, flooder) =
-                (member.broker.mqtt_address(), member.host.clone(), connect(&member.broker, "flood"));
+            let address = member.broker.mqtt_address();
+            let host = member.host.clone();
+            let flooder = connect(&member.broker, "flood");
             host.set_answer_delay(Duration::from_millis(30));
-            let (flooding, mut member) = (thread::spawn(move || flood(flooder, round)), Some(member));
+            let flooding = thread::spawn(move || flood(flooder, round));
+            let mut member = Some(member);
             let mut packets_left = 20 + random.next_u64() % 100;
             let persist = |_: &Device| {
                 packets_left = packets_left.wrapping_sub(1);
@@ -171,8 +174,8 @@ fn routed_topics_may_exist_already_grow_and_be_created_again() {
         site.join(Kind::Mqtt);
         resume(site.active()).subscribe("n/#", 1);
         let check = |round: &str| {
-            let (active, names) =
-                (site.active(), BTreeSet::from_iter((0..20).map(|it| format!("n/{round}/{it}"))));
+            let active = site.active();
+            let names = BTreeSet::from_iter((0..20).map(|it| format!("n/{round}/{it}")));
             names.iter().for_each(|name| publish(active, name, ""));
             let mut lamp = resume(active);
             assert_eq!(BTreeSet::from_iter(names.iter().map(|_| lamp.take().topic)), names);
@@ -196,9 +199,10 @@ fn routed_topics_may_exist_already_grow_and_be_created_again() {
 fn new_partitions_end_no_connection() {
     simulate(2, |seed| {
         let mut site = Site::start(&[Kind::Mqtt; 3]);
-        let (active, others) = (site.remove_active(), &site.members);
-        let (mut lamp, mut sensor) =
-            (subscriber(&active.broker, "lamp", "n/#", 1), connect(&active.broker, "sensor"));
+        let active = site.remove_active();
+        let others = &site.members;
+        let mut lamp = subscriber(&active.broker, "lamp", "n/#", 1);
+        let mut sensor = connect(&active.broker, "sensor");
         // The offers change at different times.
         others[seed as usize % 2].host.set_answer_delay(Duration::from_millis(200));
         for count in [3, 40] {
@@ -290,7 +294,8 @@ fn a_message_before_connack_does_not_overtake_its_session() {
         let dial = |hello: Hello| Client::dial(first.broker.mqtt_address(), &hello);
         let _others = ["a", "b", "c"].map(|id| dial(Hello { will: will.clone(), ..Hello::new(id) }));
         pause(150);
-        let (mut early, message) = (dial(Hello::persistent("lamp")), Message::new("once", "", 2));
+        let mut early = dial(Hello::persistent("lamp"));
+        let message = Message::new("once", "", 2);
         early.send_message(&message);
         pause(300);
         first.host.disconnect();
@@ -305,7 +310,8 @@ fn a_message_before_connack_does_not_overtake_its_session() {
 fn a_takeover_waits_for_the_bucket() {
     simulate(1, |_| {
         let mut site = Site::start(&[Kind::Mqtt; 2]);
-        let (first, message) = (site.remove_active(), Message::new("once", vec![b'x'; 70_000], 2));
+        let first = site.remove_active();
+        let message = Message::new("once", vec![b'x'; 70_000], 2);
         let mut lamp = resume(&first.broker);
         lamp.send_message(&message);
         assert_eq!(lamp.receive(), Got::Ack(PUBREC, 1, 0));
@@ -399,7 +405,8 @@ fn takeovers_with_other_routes_keep_backlogs_receipts_and_retained_messages() {
 fn a_small_message_does_not_overtake_a_large_one_that_is_refused() {
     simulate(1, |_| {
         let site = Site::start(&[Kind::Mqtt]);
-        let (active, large) = (site.active(), vec![b'x'; 70_000]);
+        let active = site.active();
+        let large = vec![b'x'; 70_000];
         site.members[0].host.set_reaches_bucket(false);
         let mut first = connect(active, "first");
         first.send_message(&Message::new("plants/p/machines/1", &large, 1));
@@ -420,8 +427,10 @@ fn a_small_message_does_not_overtake_a_large_one_that_is_refused() {
 fn a_waiting_transaction_lets_no_message_overtake_a_refused_one() {
     simulate(1, |_| {
         let site = Site::start(&[Kind::Mqtt]);
-        let (active, host) = (site.active(), &site.members[0].host);
-        let (mut client, mut producer) = (connect(active, "c"), active.client());
+        let active = site.active();
+        let host = &site.members[0].host;
+        let mut client = connect(active, "c");
+        let mut producer = active.client();
         host.set_reaches_bucket(false);
         pause(15_000);
         // The first batch of a transaction waits for the database.
@@ -444,13 +453,15 @@ fn a_waiting_transaction_lets_no_message_overtake_a_refused_one() {
 fn many_sessions_begin_at_once_while_the_bucket_is_down() {
     simulate(1, |_| {
         let site = Site::start(&[Kind::Mqtt]);
-        let (active, host) = (site.active(), &site.members[0].host);
+        let active = site.active();
+        let host = &site.members[0].host;
         host.set_reaches_bucket(false);
         pause(15_000);
         host.set_answer_delay(Duration::from_millis(100));
         let will = Some(Message::new("plants/p/machines/1", vec![b'w'; 4000], 1));
         let connecting = Vec::from_iter((0..50).map(|number| {
-            let (address, will) = (active.mqtt_address(), will.clone());
+            let address = active.mqtt_address();
+            let will = will.clone();
             thread::spawn(move || {
                 let id = number.to_string();
                 let mut client = Client::connect(address, &Hello { will, ..Hello::persistent(&id) });

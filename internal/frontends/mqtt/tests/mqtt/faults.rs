@@ -39,7 +39,8 @@ pub fn finish(device: &mut Device, broker: &TestBroker) -> Result<(), String> {
 #[test]
 fn lost_packets_and_restarts_neither_lose_nor_repeat() {
     simulate(4, |seed| {
-        let (random, dir) = (SeededRandom::new(seed), tempfile::tempdir().unwrap());
+        let random = SeededRandom::new(seed);
+        let dir = tempfile::tempdir().unwrap();
         let filter = if seed % 3 == 0 { "$share/g/n/#" } else { "n/#" };
         let mut device = Device::new([4, 5][seed as usize / 2 % 2], filter, [2, 1][seed as usize % 2]);
         let start =
@@ -66,8 +67,8 @@ fn cut_at_each_step(
     seed: u64,
     forgets: Forgets<'_>,
 ) -> Result<usize, String> {
-    let (machine, mut states) =
-        (SimMachine::start(MachineImage::default(), &options(), &setup(checkpoint_ms)), Vec::new());
+    let machine = SimMachine::start(MachineImage::default(), &options(), &setup(checkpoint_ms));
+    let mut states = Vec::new();
     add_partitions(machine.broker(), 3);
     let persist = |device: &Device| {
         machine.disk().mark(states.len() as u64);

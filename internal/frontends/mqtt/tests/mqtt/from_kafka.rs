@@ -171,7 +171,8 @@ fn subscribers_get_only_committed_records() {
             ..Default::default()
         };
         let producer = broker.client().call(5, &request);
-        let (producer_id, producer_epoch) = (producer.producer_id, producer.producer_epoch);
+        let producer_id = producer.producer_id;
+        let producer_epoch = producer.producer_epoch;
         let batch = builder(&[record("a", name)])
             .producer(ProducerId(producer_id), ProducerEpoch(producer_epoch), Sequence(0))
             .transactional();
@@ -234,7 +235,8 @@ fn a_new_partition_is_followed_from_its_start() {
 fn clients_cannot_change_the_journal() {
     let broker = start(&setup(&[]));
     Client::connect(broker.mqtt_address(), &Hello::persistent("s")).disconnect();
-    let (name, batch) = ("__mqtt_state", builder(&[record("checkpoint", "x")]).build().unwrap());
+    let name = "__mqtt_state";
+    let batch = builder(&[record("checkpoint", "x")]).build().unwrap();
     let codes = [
         send(&broker, name, 0, None, batch),
         delete_records(&broker, name, 1),

@@ -31,7 +31,8 @@ fn sessions_that_exceed_the_largest_batch_together_are_saved() {
     let hello = |id: &str| Hello { will: Some(will.clone()), ..Hello::persistent(id) };
     let _clients = Vec::from_iter(ids.iter().map(|id| Client::connect(broker.mqtt_address(), &hello(id))));
     // The stop saves all sessions at once.
-    let (engine, before) = (broker.broker().clone(), journal_end(&broker));
+    let engine = broker.broker().clone();
+    let before = journal_end(&broker);
     drop(broker);
     let next = TestBroker::over(MemoryStorage::of(engine.storage()).restart(), &setup(&[]));
     assert!(journal_end(&next) >= before.plus(40));

@@ -92,7 +92,8 @@ fn a_packet_must_fit_the_announced_size_and_its_record_the_topic() {
 fn invalid_filters_and_too_many_subscriptions_are_refused_one_by_one() {
     let broker = start(&setup(&["memory.budget=32MiB"]));
     let mut client = connect(&broker, "c");
-    let (long, deep) = ("x".repeat(4097), "/".repeat(128));
+    let long = "x".repeat(4097);
+    let deep = "/".repeat(128);
     let filters = ["a/#/b", "a+", "", &long, &deep, &long[1..], &deep[1..]].map(|filter| (filter, 1));
     assert_eq!(client.subscribe_with(&[], &filters), [0x8f, 0x8f, 0x8f, 0x8f, 0x8f, 1, 1]);
     let filters = Vec::from_iter((0..8000).map(|number| format!("devices/{number}/set")));
@@ -128,7 +129,8 @@ fn subscribers_that_do_not_acknowledge_stay_within_the_budget_and_lose_nothing()
         client.subscribe("a", 1);
         client
     });
-    let (mut publisher, mut quick) = (connect(&broker, "p"), subscriber(&broker, "quick", "a", 1));
+    let mut publisher = connect(&broker, "p");
+    let mut quick = subscriber(&broker, "quick", "a", 1);
     for number in 0..40 {
         publisher.publish(&Message::new("a", vec![number; 500_000], 1));
         assert_eq!(quick.take().payload[0], number);
@@ -167,7 +169,8 @@ fn slow_downloads_are_not_cut_and_delay_no_small_message() {
         client.subscribe(&number.to_string(), 1);
         thread::spawn(move || (0..6).for_each(|_| assert_eq!(client.take().payload.len(), 990_000)))
     }));
-    let (mut publisher, mut quick) = (connect(&broker, "p"), subscriber(&broker, "quick", "a", 1));
+    let mut publisher = connect(&broker, "p");
+    let mut quick = subscriber(&broker, "quick", "a", 1);
     for number in 0..9 {
         publisher.publish_all((0..6).map(|_| Message::new(&number.to_string(), vec![0; 990_000], 1)));
     }
@@ -230,7 +233,8 @@ impl Write for SlowLink {
 #[test]
 fn slow_uploads_stop_nobody_else_and_arrive_whole() {
     const UPLOADS: usize = 9;
-    let (broker, is_fast) = (start(&setup(&["memory.budget=32MiB"])), Arc::new(AtomicBool::new(false)));
+    let broker = start(&setup(&["memory.budget=32MiB"]));
+    let is_fast = Arc::new(AtomicBool::new(false));
     let payload = String::from_iter((0..140_000).map(|number| format!("{number:07}")));
     let message = Message::new("large", &payload, 1);
     thread::scope(|scope| {

@@ -13,7 +13,8 @@ fn each_version_publishes_and_subscribes_with_each_qos() {
     let broker = TestBroker::in_directory_with(dir.path(), &setup(&[]));
     for version in [3, 4, 5] {
         let connect = |id| Client::connect(broker.mqtt_address(), &Hello { version, ..Hello::new(id) });
-        let (mut publisher, mut subscriber) = (connect("p"), connect("s"));
+        let mut publisher = connect("p");
+        let mut subscriber = connect("s");
         subscriber.subscribe("a/+", 1);
         for qos in [0, 1, 2] {
             publisher.publish(&Message::new("a/b", qos.to_string(), qos));

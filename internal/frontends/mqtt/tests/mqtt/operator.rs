@@ -19,7 +19,8 @@ fn operate(broker: &TestBroker, call: OperatorCall) -> Result<Value, OperatorErr
 
 /// Some fields of all items of a list, which is read in pages of two.
 fn list(broker: &TestBroker, call: impl Fn(Paging) -> OperatorCall, fields: &[&str]) -> Value {
-    let (mut rows, mut after) = (Vec::new(), None);
+    let mut rows = Vec::new();
+    let mut after = None;
     loop {
         let page = operate(broker, call(Paging { after, limit: 2 })).unwrap();
         let items = page["items"].as_array().unwrap();
@@ -160,7 +161,8 @@ fn connects_and_disconnects_become_records_in_their_order() {
     let broker = start(&setup(&["mqtt.events.topic=events"]));
     block_on(broker.broker().controller().delete(broker.broker().topics().named("events").unwrap().id))
         .unwrap();
-    let (_replaced, second) = (connect(&broker, "c"), connect(&broker, "c"));
+    let _replaced = connect(&broker, "c");
+    let second = connect(&broker, "c");
     second.disconnect();
     assert!(eventually(
         || broker.broker().topics().named("events").is_some() && records(&broker, "events").len() == 4

@@ -63,9 +63,11 @@ fn compressed_messages_keep_their_order() {
 fn a_message_that_waits_for_a_worker_holds_back_only_its_topic() {
     let broker = start(&setup(&[]));
     validate(&broker, &[("compression.type", "lz4")]);
-    let (workers, mut host) = (broker.broker().workers(), subscriber(&broker, "host", "a", 1));
+    let workers = broker.broker().workers();
+    let mut host = subscriber(&broker, "host", "a", 1);
     let occupied = block_on(workers.run_and_keep(workers.limits().ordinary, |_| Ok::<_, Infallible>(())));
-    let (mut edge, large) = (connect(&broker, "edge"), "x".repeat(300_000));
+    let mut edge = connect(&broker, "edge");
+    let large = "x".repeat(300_000);
     edge.send_message(&Message::new("a", &large, 0));
     assert!(eventually(|| workers.is_short()));
     validate(&broker, &[]);

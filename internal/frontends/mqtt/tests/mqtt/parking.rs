@@ -44,7 +44,8 @@ fn drain(broker: &TestBroker, id: &str) -> Vec<String> {
     let end =
         broker.broker().topics().named("mqtt").unwrap().partitions[0].bounds().high_watermark.to_string();
     publish(broker, &format!("end/{id}"), &end);
-    let (mut client, mut payloads) = (resume(broker, id), Vec::new());
+    let mut client = resume(broker, id);
+    let mut payloads = Vec::new();
     loop {
         let message = client.take();
         if !message.topic.starts_with("end/") {
@@ -59,10 +60,12 @@ fn drain(broker: &TestBroker, id: &str) -> Vec<String> {
 #[test]
 fn random_absences_and_restarts_neither_lose_nor_repeat() {
     for seed in ottla_simulator::seeds(sample_or_full(1, 2)) {
-        let (random, dir) = (SeededRandom::new(seed), tempfile::tempdir().unwrap());
+        let random = SeededRandom::new(seed);
+        let dir = tempfile::tempdir().unwrap();
         let below = |end: usize| random.next_u64() as usize % end;
         let start = || TestBroker::in_directory_with(dir.path(), &with_checkpoints([1, 60_000][below(2)]));
-        let (mut broker, mut number) = (start(), 0);
+        let mut broker = start();
+        let mut number = 0;
         let mut sessions =
             ["0", "1", "2", "3"].map(|id| (id, [FILTERS[below(6)], FILTERS[below(6)]], Vec::new()));
         sessions.iter().for_each(|(id, [one, other], _)| {
@@ -184,7 +187,8 @@ fn an_ended_session_leaves_nothing_for_the_next_one_with_its_id() {
 #[test]
 fn a_message_does_not_save_the_subscriptions_of_its_session_again() {
     let broker = start(&setup(&[]));
-    let (mut hub, mut sensor) = (resume(&broker, "hub"), connect(&broker, "sensor"));
+    let mut hub = resume(&broker, "hub");
+    let mut sensor = connect(&broker, "sensor");
     let filters = Vec::from_iter((0..3000).map(|number| format!("zwave/room {number}/37/0/currentValue")));
     assert_eq!(hub.subscribe_with(&[], &Vec::from_iter(filters.iter().map(|it| (&**it, 2)))), [2; 3000]);
     let before = journal_bytes(&broker);

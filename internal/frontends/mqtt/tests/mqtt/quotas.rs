@@ -26,7 +26,8 @@ fn each_quota_slows_its_client_down() {
     ] {
         let broker = start(&setup(&["quota.window.num=2"]));
         set_quota(&broker, kind, client_id, Some(value));
-        let (mut client, started) = (subscriber(&broker, "s", "a", 1), Instant::now());
+        let mut client = subscriber(&broker, "s", "a", 1);
+        let started = Instant::now();
         connect(&broker, "p").publish_all((0..170).map(|number| Message::new("a", [number; 1000], 1)));
         (0..170).for_each(|number| assert_eq!(client.take().payload[0], number));
         assert!(started.elapsed() > Duration::from_millis(300), "{kind:?}");

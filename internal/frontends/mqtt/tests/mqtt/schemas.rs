@@ -43,7 +43,8 @@ fn an_invalid_message_fails_alone_and_mqtt_3_has_it_set_aside() {
     for (settings, wrong) in [(&[IDS][..], OTHER), (&[IDS, PAYLOADS], TRUNCATED)] {
         let (broker, clock) = start_with_clock(&[]);
         validate(&broker, settings);
-        let (mut client, refused) = (connect(&broker, "c"), PAYLOAD_FORMAT_INVALID);
+        let mut client = connect(&broker, "c");
+        let refused = PAYLOAD_FORMAT_INVALID;
         let messages = [(VALID, 1), (wrong, 0), (wrong, 1), (VALID, 0), (wrong, 2), (VALID, 1)];
         for (id, (payload, qos)) in (1..).zip(messages) {
             client.send_message(&Message { id, ..Message::new(&id.to_string(), payload, qos) });

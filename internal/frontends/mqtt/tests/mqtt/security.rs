@@ -319,7 +319,8 @@ fn removing_a_user_ends_its_connections_and_drops_their_wills() {
 
 #[test]
 fn a_stored_will_needs_its_user_and_a_permission_for_its_address() {
-    let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::at(1_800_000_000_000)));
+    let dir = tempfile::tempdir().unwrap();
+    let clock = Arc::new(ManualClock::at(1_800_000_000_000));
     let users = &[("admin", "secret"), ("kept", "secret"), ("denied", "secret"), ("removed", "secret")];
     let start = |users| {
         let setup = Setup { users, clock: clock.clone(), ..setup(SETTINGS) };

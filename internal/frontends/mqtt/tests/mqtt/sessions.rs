@@ -98,7 +98,8 @@ fn downtime_counts_only_after_an_hour_without_a_correction_of_the_clock() {
     const DAY_MS: i64 = 86_400_000;
     let hello = |id, hours: u32| Hello { properties: property(0x11, hours * 3600), ..Hello::persistent(id) };
     for is_corrected in [true, false] {
-        let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::at(1_800_000_000_000)));
+        let dir = tempfile::tempdir().unwrap();
+        let clock = Arc::new(ManualClock::at(1_800_000_000_000));
         let start =
             || TestBroker::in_directory_with(dir.path(), &Setup { clock: clock.clone(), ..setup(&[]) });
         let broker = start();

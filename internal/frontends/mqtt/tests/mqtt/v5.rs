@@ -156,8 +156,8 @@ fn an_older_client_gets_the_payload_without_the_properties() {
 #[test]
 fn a_payload_format_of_0_is_forwarded() {
     let broker = start(&setup(&[]));
-    let (mut client, message) =
-        (subscriber(&broker, "s", "a", 1), Message { properties: vec![1, 0], ..Message::new("a", "x", 1) });
+    let mut client = subscriber(&broker, "s", "a", 1);
+    let message = Message { properties: vec![1, 0], ..Message::new("a", "x", 1) };
     connect(&broker, "p").publish(&message);
     assert_eq!(client.take(), message);
 }

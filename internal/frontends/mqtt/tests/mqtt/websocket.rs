@@ -35,7 +35,8 @@ impl<S: Stream> Frames<S> {
              Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: {KEY}\r\n{headers}\r\n"
         );
         stream.write_all(request.as_bytes()).unwrap();
-        let (mut frames, mut head) = (Self { stream, frame_len, unread: VecDeque::new() }, Vec::new());
+        let mut frames = Self { stream, frame_len, unread: VecDeque::new() };
+        let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
             head.extend(frames.next_bytes(1).unwrap());
         }
@@ -43,7 +44,8 @@ impl<S: Stream> Frames<S> {
     }
 
     fn send(&mut self, first: u8, payload: &[u8]) -> io::Result<()> {
-        let (mask, len) = ([7, 0, 200, 33], payload.len() as u64);
+        let mask = [7, 0, 200, 33];
+        let len = payload.len() as u64;
         let head = if len < 126 {
             vec![first, 0x80 | len as u8]
         } else {
@@ -163,7 +165,8 @@ fn the_handshake_names_the_subprotocol() {
         frames.send(0x88, b"").unwrap();
         assert_eq!(frames.receive().unwrap().0, 0x88);
     }
-    let (mut browser, mut page) = (socket(&broker), String::new());
+    let mut browser = socket(&broker);
+    let mut page = String::new();
     browser.write_all(b"GET / HTTP/1.1\r\nHost: broker\r\n\r\n").unwrap();
     browser.read_to_string(&mut page).unwrap();
     assert!(page.starts_with("HTTP/1.1 426 ") && page.contains("this port serves MQTT"), "{page}");
@@ -190,8 +193,8 @@ fn a_text_frame_ends_the_connection() {
 #[test]
 fn a_page_of_another_site_needs_a_password_or_the_setting() {
     let code = |setup: &Setup<'_>, agent: &str, login| {
-        let (broker, headers) =
-            (start(setup), format!("Origin: https://panel.example\r\nUser-Agent: {agent}\r\n"));
+        let broker = start(setup);
+        let headers = format!("Origin: https://panel.example\r\nUser-Agent: {agent}\r\n");
         Client::greet(Frames::open(socket(&broker), &headers, 1000).0, &Hello { login, ..Hello::new("c") })
             .code()
     };

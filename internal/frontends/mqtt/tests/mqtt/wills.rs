@@ -33,7 +33,8 @@ fn every_end_but_a_normal_disconnect_publishes_the_will() {
     heir.expect(&["asked"]);
     connect("invalid").send(0x00, &[]);
     heir.expect(&["invalid"]);
-    let (_first, mut second) = (connect("replaced"), connect("replaced"));
+    let _first = connect("replaced");
+    let mut second = connect("replaced");
     second.publish(&Message::new("gone", "back", 1));
     heir.expect(&["replaced", "back"]);
 }

@@ -260,7 +260,9 @@ impl Headroom {
         }
         sleep(PAUSE).await;
         settling.retain(|(start, _)| start.elapsed() < SETTLING_TIME);
-        let (is_slow, other, now) = (bytes > SLOW_WORK_BYTES, slow[1 - line as usize], Instant::now());
+        let is_slow = bytes > SLOW_WORK_BYTES;
+        let other = slow[1 - line as usize];
+        let now = Instant::now();
         let own = &mut slow[line as usize];
         let owed = if is_slow { own.owed_to(other) } else { 0 };
         let fits = self.fits(bytes + owed + settling.iter().map(|(_, bytes)| bytes).sum::<usize>());

@@ -57,8 +57,10 @@ impl SocketShare {
     pub fn resize(&mut self, bytes: usize) -> Option<usize> {
         let sockets = &self.headroom.0.sockets;
         let host = sockets.host_bytes()?;
-        let (own, pool) = (own_bytes(host), (host / 16).max(host.saturating_sub(SMALL_HOST_BYTES) / 4));
-        let (before, wanted) = (self.borrowed, bytes.saturating_sub(own));
+        let own = own_bytes(host);
+        let pool = (host / 16).max(host.saturating_sub(SMALL_HOST_BYTES) / 4);
+        let before = self.borrowed;
+        let wanted = bytes.saturating_sub(own);
         if wanted != before {
             let _ = sockets.lent.try_update(Relaxed, Relaxed, |lent| {
                 self.borrowed = wanted.min(before + pool.saturating_sub(lent));

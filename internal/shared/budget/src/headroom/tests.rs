@@ -111,7 +111,8 @@ async fn a_hundred_large_requests_of_one_line_do_not_starve_the_other() {
         let (headroom, _) = with_used(90);
         let started = Arc::new(AtomicUsize::new(0));
         let others = [(); 100].map(|()| {
-            let (headroom, started) = (headroom.clone(), started.clone());
+            let headroom = headroom.clone();
+            let started = started.clone();
             tokio::spawn(async move {
                 loop {
                     started.fetch_add(headroom.admit_from(many, 6 * MIB).await.is_ok().into(), Relaxed);

@@ -141,7 +141,8 @@ impl MemoryPlan {
         let bucket = if has_bucket { (budget / 4).min(BUCKET_BYTES_MAX) } else { 0 };
         let bucket_excess = REST_BYTES_MIN.saturating_sub(budget - mqtt - bucket).min(bucket);
         let rest = budget - mqtt - (bucket - bucket_excess);
-        let (responses, workers) = (rest / 4, WorkerLimits::of(budget));
+        let responses = rest / 4;
+        let workers = WorkerLimits::of(budget);
         let plan = Self {
             budget,
             mqtt,

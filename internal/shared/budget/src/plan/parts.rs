@@ -101,8 +101,10 @@ impl ClusterPlan {
     /// `run_bytes` is the size of a run's entry in the index.
     pub fn of(share: usize, segment_bytes: usize, run_bytes: usize) -> Self {
         let third = Self::batch_bytes_max(share);
-        let (merged, chunk) = (segment_bytes.min(third), third / 16);
-        let (output, codecs) = (merged.min(4 * chunk), 2 * chunk);
+        let merged = segment_bytes.min(third);
+        let chunk = third / 16;
+        let output = merged.min(4 * chunk);
+        let codecs = 2 * chunk;
         let buffers = output + 2 * chunk + codecs;
         Self {
             pending: third,

@@ -45,7 +45,8 @@ fn the_largest_window_of_zstd_leaves_memory_for_the_records() {
 
 #[test]
 fn a_producer_gets_no_headroom() {
-    let (batch, mut seen) = (batch(Compression::Zstd, &[8 * MIB - 100, 8 * MIB]), Vec::new());
+    let batch = batch(Compression::Zstd, &[8 * MIB - 100, 8 * MIB]);
+    let mut seen = Vec::new();
     let read = workers().run_blocking(0, |worker| {
         worker.read_produced(batch.bytes(), &ProduceLimits::default(), &mut |record| {
             seen.push(record.err().map(|error| (error.offset.0, error.budget_bytes)));
@@ -57,7 +58,8 @@ fn a_producer_gets_no_headroom() {
 
 #[tokio::test]
 async fn a_job_releases_its_memory_before_its_second_and_last_attempt() {
-    let (workers, (sender, used)) = (workers(), mpsc::channel());
+    let workers = workers();
+    let (sender, used) = mpsc::channel();
     let observed = workers.clone();
     let job = move |worker: &mut Worker| {
         sender.send(observed.used()).unwrap();
@@ -71,7 +73,8 @@ async fn a_job_releases_its_memory_before_its_second_and_last_attempt() {
 async fn a_small_job_runs_while_writers_hold_all_that_they_can() {
     let workers = workers();
     let keep = |bytes| workers.run_and_keep(bytes, |worker| worker.take(0));
-    let (ordinary, (_, mut large)) = (keep(8 * MIB).await.unwrap(), keep(9 * MIB).await.unwrap());
+    let ordinary = keep(8 * MIB).await.unwrap();
+    let (_, mut large) = keep(9 * MIB).await.unwrap();
     let mut next_large = pin!(keep(9 * MIB));
     assert!(next_large.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
     assert_eq!(workers.run(4 * MIB, |worker| worker.take(4 * MIB)).await, Ok(()));
@@ -84,7 +87,8 @@ async fn a_small_job_runs_while_writers_hold_all_that_they_can() {
 
 #[tokio::test]
 async fn a_cancelled_job_holds_its_memory_until_it_ends() {
-    let (workers, (end, ended)) = (workers(), mpsc::channel::<()>());
+    let workers = workers();
+    let (end, ended) = mpsc::channel::<()>();
     let mut job = Box::pin(workers.run(8 * MIB, move |worker| worker.take(ended.iter().count())));
     assert!(job.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
     drop(job);
@@ -120,7 +124,8 @@ fn batch(codec: Compression, value_sizes: &[usize]) -> RecordBatch {
 
 /// The offsets from `from` on, and the number of attempts. The last attempt counts the largest batch as its input.
 fn read(batch: &RecordBatch, from: i64) -> (Vec<Result<i64, RecordTooLarge>>, usize) {
-    let (mut seen, mut attempts) = (Vec::new(), 0);
+    let mut seen = Vec::new();
+    let mut attempts = 0;
     let read = workers().run_blocking(4 * MIB, |worker| {
         attempts += 1;
         worker.take(if worker.is_last_attempt() { 8 * MIB + HEADROOM_BYTES } else { 0 })?;

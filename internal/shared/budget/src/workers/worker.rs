@@ -84,8 +84,10 @@ impl Worker {
         from: Offset,
         each: &mut EachRecord<'_>,
     ) -> Result<(), ConvertError> {
-        let (header, bytes_max) = (batch.header(), self.largest_record_in(batch.header(), HEADROOM_BYTES));
-        let (mut index, mut next) = (0, header.base_offset);
+        let header = batch.header();
+        let bytes_max = self.largest_record_in(batch.header(), HEADROOM_BYTES);
+        let mut index = 0;
+        let mut next = header.base_offset;
         let read = self.filter(batch).for_each_up_to(batch, from, bytes_max, &mut |offset, bytes, record| {
             if offset < next || offset > header.last_offset() {
                 let offset_delta = (offset.0 - header.base_offset.0) as i32;
@@ -93,7 +95,8 @@ impl Worker {
                     BatchError::Record { index, fault: RecordFault::OffsetDelta { offset_delta } }.into()
                 );
             }
-            (index, next) = (index + 1, offset.plus(1));
+            index += 1;
+            next = offset.plus(1);
             if offset < from {
                 return Ok(ControlFlow::Continue(()));
             }
@@ -112,18 +115,18 @@ impl Worker {
     ) -> Result<(), ConvertError> {
         let header = check_produced(batch, limits)?.header;
         let bytes_max = self.largest_record_in(&header, 0);
-        let (batch, limit) = (
-            RecordBatch::parse(batch.clone())?,
-            DECOMPRESSED_MAX.max(header.length).max(self.record_bytes_max()),
-        );
-        let (mut next, mut total) = (header.base_offset, 0);
+        let batch = RecordBatch::parse(batch.clone())?;
+        let limit = DECOMPRESSED_MAX.max(header.length).max(self.record_bytes_max());
+        let mut next = header.base_offset;
+        let mut total = 0;
         let read = self.filter(&batch).for_each_up_to(
             &batch,
             Offset(i64::MIN),
             bytes_max,
             &mut |_, bytes, record| {
                 let flow = each(record.ok_or_else(|| RecordTooLarge::new(next, bytes)));
-                (next, total) = (next.plus(1), bytes.saturating_add(total));
+                next = next.plus(1);
+                total = bytes.saturating_add(total);
                 if flow.is_continue() && total > limit {
                     Err(ConvertError::Decompressed { limit })
                 } else {

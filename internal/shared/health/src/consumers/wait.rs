@@ -74,19 +74,26 @@ impl Wait {
 
     /// Adds an observation. If the group has just returned after `patience_ms` or more, the result is the length of its pause.
     pub fn observe(&mut self, look: Look, patience_ms: i64) -> Option<i64> {
-        let (now, lag) = (look.at, look.lag());
-        let (still_ms, age_ms) = (self.still_ms(now), self.age_ms(now));
-        let (has_moved, mut pause_ms) = (look.work != self.work, None);
+        let now = look.at;
+        let lag = look.lag();
+        let still_ms = self.still_ms(now);
+        let age_ms = self.age_ms(now);
+        let has_moved = look.work != self.work;
+        let mut pause_ms = None;
         if has_moved {
             let idle_ms = self.idle_ms.clamp(0, still_ms.saturating_mul(PAUSE_FACTOR_MAX - 1));
             pause_ms = (still_ms >= patience_ms && self.marked_lag > 0).then_some(still_ms + idle_ms);
-            (self.work, self.still_since, self.idle_ms, self.has_moved) = (look.work, now, 0, true);
+            self.work = look.work;
+            self.still_since = now;
+            self.idle_ms = 0;
+            self.has_moved = true;
         }
         // Only progress ends a fault. The lag also falls when the records are deleted.
         match self.verdict {
             Verdict::Stuck if has_moved => self.verdict = Verdict::Healthy,
             Verdict::FallsBehind if has_moved && lag <= self.period_lag / 2 => {
-                (self.verdict, self.growing_periods) = (Verdict::Healthy, 0);
+                self.verdict = Verdict::Healthy;
+                self.growing_periods = 0;
                 pause_ms = pause_ms.max(Some(age_ms));
             }
             Verdict::FallsBehind => self.period_lag = self.period_lag.max(lag),
@@ -96,18 +103,22 @@ impl Wait {
             Verdict::Healthy | Verdict::Stuck => {}
         }
         if has_moved && look.position >= self.mark {
-            (self.mark, self.marked_at, self.marked_lag) = (look.end, now, lag);
+            self.mark = look.end;
+            self.marked_at = now;
+            self.marked_lag = lag;
         }
         pause_ms
     }
 
     /// Applies the rules after an observation. `tolerance_ms` is [the time that records may wait](super::Habit::tolerance_ms).
     pub fn judge(&mut self, look: Look, tolerance_ms: i64) -> Verdict {
-        let (now, lag) = (look.at, look.lag());
+        let now = look.at;
+        let lag = look.lag();
         if self.verdict != Verdict::FallsBehind && now - self.period_began_at >= tolerance_ms {
             self.growing_periods =
                 if lag > self.period_lag { self.growing_periods.saturating_add(1) } else { 0 };
-            (self.period_began_at, self.period_lag) = (now, lag);
+            self.period_began_at = now;
+            self.period_lag = lag;
         }
         if lag > 0 && self.still_ms(now) >= tolerance_ms {
             self.verdict = Verdict::Stuck;
@@ -180,7 +191,9 @@ mod tests {
 
     /// Looks once a minute. `at` gives the committed offset, the start of the log and its end. Returns each change of the verdict.
     fn changes(minutes: i64, at: impl Fn(i64) -> (i64, i64, i64)) -> Vec<(i64, Verdict)> {
-        let (mut wait, mut habit, mut changes) = (None, None, Vec::new());
+        let mut wait = None;
+        let mut habit = None;
+        let mut changes = Vec::new();
         for minute in 0..minutes {
             let (work, start, end) = at(minute);
             let look = Look { work, position: work.max(start), end, at: minute * 60_000 };

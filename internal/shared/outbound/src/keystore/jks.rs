@@ -33,7 +33,8 @@ pub(super) fn decrypt_key(der: &[u8], password: Password<'_>) -> Result<Vec<u8>>
     let info = EncryptedPrivateKeyInfo::from_der(der).map_err(|_| KeystoreError::Damaged)?;
     let (salt, rest) = info.encrypted_data.as_bytes().split_first_chunk().ok_or(KeystoreError::Damaged)?;
     let (masked, stored) = rest.split_last_chunk::<HASH_BYTES>().ok_or(KeystoreError::Damaged)?;
-    let (secret, mut key) = (password.utf16(), masked.to_vec());
+    let secret = password.utf16();
+    let mut key = masked.to_vec();
     let mut mask: [u8; HASH_BYTES] = *salt;
     for block in key.chunks_mut(HASH_BYTES) {
         mask = hash(&[&secret, &mask]);
@@ -51,10 +52,14 @@ struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
     fn entries(&mut self) -> Option<Entries> {
-        let (_magic, version, count) = (self.number()?, self.number()?, self.number()?);
+        let _magic = self.number()?;
+        let version = self.number()?;
+        let count = self.number()?;
         let mut entries = Entries::default();
         for _ in 0..count {
-            let (kind, _alias, _time) = (self.number()?, self.text()?, self.take(8)?);
+            let kind = self.number()?;
+            let _alias = self.text()?;
+            let _time = self.take(8)?;
             let certificates = match kind {
                 PRIVATE_KEY => {
                     entries.keys.push(self.bytes()?.to_vec());

@@ -188,7 +188,8 @@ impl Keystore {
     ) -> Result<Vec<CertificateDer<'static>>> {
         let all = self.certificates(Password { setting: KEYSTORE_PASSWORD, value: password }, false)?;
         let public_key = key.public_key().ok_or(KeystoreError::UnusableKey)?;
-        let (ders, now) = (|| all.iter().map(|it| &**it), UnixTime::now());
+        let ders = || all.iter().map(|it| &**it);
+        let now = UnixTime::now();
         let own = best_of_key(&public_key, ders(), now).ok_or(KeystoreError::NoMatch)?;
         // A file that begins with the right certificate is a chain that somebody has put in order.
         let is_in_order = !self.is_store() && *own.der == *all[0];

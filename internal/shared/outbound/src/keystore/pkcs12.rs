@@ -97,7 +97,8 @@ fn check_hmac<D: Digest + FixedOutputReset + BlockSizeUser>(
     content: &[u8],
     password: Password<'_>,
 ) -> Result<()> {
-    let (salt, length) = (mac.mac_salt.as_bytes(), <D as Digest>::output_size());
+    let salt = mac.mac_salt.as_bytes();
+    let length = <D as Digest>::output_size();
     let key = decrypt::derive::<D>(password, salt, Pkcs12KeyType::Mac, mac.iterations, length)?;
     let hmac = <SimpleHmac<D> as Mac>::new_from_slice(&key).map_err(|_| KeystoreError::Damaged)?;
     hmac.chain_update(content).verify_slice(mac.mac.digest.as_bytes()).map_err(|_| password.fault())

@@ -37,7 +37,8 @@ fn jks(owners: &[&Owner], certificates: &[Der]) -> Keystore {
         |kind, content: &[u8]| [&number(kind)[..], &[0; 10], &number(content.len()), content].concat();
     let mut bytes = [[0xfe, 0xed, 0xfe, 0xed], number(1), number(owners.len() + certificates.len())].concat();
     for owner in owners {
-        let (key, salt) = (owner.key.serialize_der(), [0; 20]);
+        let key = owner.key.serialize_der();
+        let salt = [0; 20];
         let masks = std::iter::successors(Some(Sha1::digest(salt)), |it| Some(Sha1::digest(it))).flatten();
         let masked = Vec::from_iter(key.iter().zip(masks).map(|(byte, mask)| byte ^ mask));
         let oid = "1.3.6.1.4.1.42.2.17.1.1".parse().unwrap();
@@ -91,8 +92,10 @@ fn the_chain_has_the_best_issuer_at_each_step() {
 #[test]
 fn a_warning_names_the_key_that_is_taken_from_several() {
     let root = issue("root", None, &[&authority]);
-    let (old, lone) = (issue("old", Some(&root), &[&expired]), issue("lone", None, &[]));
-    let (short, long) = (issue("short", Some(&root), &[&ends_sooner]), issue("long", Some(&root), &[]));
+    let old = issue("old", Some(&root), &[&expired]);
+    let lone = issue("lone", None, &[]);
+    let short = issue("short", Some(&root), &[&ends_sooner]);
+    let long = issue("long", Some(&root), &[]);
     let all = [&old, &lone, &short, &long].map(|it| it.chain[0].clone());
     for (store, taken, remedy) in [
         (jks(&[&old, &lone], &all), "lone", "keytool -delete"),

@@ -31,8 +31,8 @@ fn check(user: &str, answer: &str) -> (String, Result<Response, HttpError>) {
         let client =
             scope.spawn(|| HttpClient::new(roots, Duration::from_secs(30), 4).get(&url, "*/*", None));
         let tls = ServerConnection::new(config.into()).unwrap();
-        let (mut stream, mut head) =
-            (BufReader::new(StreamOwned::new(tls, listener.accept().unwrap().0)), String::new());
+        let mut stream = BufReader::new(StreamOwned::new(tls, listener.accept().unwrap().0));
+        let mut head = String::new();
         while stream.read_line(&mut head).unwrap() > 2 {}
         stream.into_inner().write_all(answer.as_bytes()).unwrap();
         (head, client.join().unwrap())

@@ -139,7 +139,8 @@ fn a_file_cannot_demand_endless_work() {
 
 #[test]
 fn an_expiry_is_described_before_and_after_it_passes() {
-    let (expiry, day) = (Expiry(1_893_456_000), 86_400);
+    let expiry = Expiry(1_893_456_000);
+    let day = 86_400;
     assert_eq!([0, 1].map(|late| expiry.has_passed(expiry.0 + late)), [false, true]);
     assert_eq!(expiry.describe(expiry.0 - 3 * day), "expires in 3 days, on 2030-01-01 00:00 UTC");
     assert_eq!(expiry.describe(expiry.0 + 1), "expired on 2030-01-01 00:00 UTC");

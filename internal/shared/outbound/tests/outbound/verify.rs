@@ -60,7 +60,8 @@ pub fn early(params: &mut CertificateParams) {
 
 /// A certificate of version 3 with only a CN. Without an issuer, it is self-signed.
 pub fn issue(name: &str, issuer: Option<&Owner>, changes: &[Change<'_>]) -> Owner {
-    let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
     changes.iter().for_each(|change| change(&mut params));
@@ -117,7 +118,8 @@ fn check_postgres(trusted: &[&Owner], chain: &[CertificateDer<'_>], expected: &s
 
 /// Another self-signed certificate for the same name and key.
 fn renewed(old: &Owner, change: Change<'_>) -> Owner {
-    let (key, mut params) = (KeyPair::try_from(old.key.serialize_der()).unwrap(), old.params.clone());
+    let key = KeyPair::try_from(old.key.serialize_der()).unwrap();
+    let mut params = old.params.clone();
     change(&mut params);
     Owner { chain: vec![params.self_signed(&key).unwrap().der().clone()], key, params }
 }
@@ -309,7 +311,8 @@ fn an_expired_authority_of_clients_still_works_and_is_found_unless_it_is_renewed
     check_client(&old, &issue("client", Some(&new), &[]), OK);
     let first =
         |all: &[&Owner]| Expiry::of_authorities(&Vec::from_iter(all.iter().map(|it| it.chain[0].clone())));
-    let (namesake, pinned) = (issue("root", None, &[&authority]), issue("client", None, &[&expired]));
+    let namesake = issue("root", None, &[&authority]);
+    let pinned = issue("client", None, &[&expired]);
     assert_eq!(first(&[&namesake, &old]), Some((Expiry(978_307_200), "CN=root".into())));
     assert_eq!(first(&[&old, &new, &pinned]), Some((Expiry(32_503_680_000), "CN=root".into())));
 }
@@ -474,8 +477,8 @@ fn an_expired_client_gets_its_alert_and_is_reported_once_a_minute() {
     let verifier = ClientVerifier::new(root.chain.clone(), true).unwrap();
     let verifier = verifier.on_expiry(|why| REPORTS.lock().unwrap().push(why.into()));
     let backwards = |it: &mut CertificateParams| it.not_before = date_time_ymd(2001, 1, 2);
-    let (usual, odd) =
-        (issue("a", Some(&root), &[&expired]), issue("b", Some(&root), &[&expired, &backwards]));
+    let usual = issue("a", Some(&root), &[&expired]);
+    let odd = issue("b", Some(&root), &[&expired, &backwards]);
     for (client, seconds) in [(&usual, 0), (&usual, 59), (&odd, 60)] {
         let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(1_800_000_000 + seconds));
         let error = verifier.verify_client_cert(&client.chain[0], &[], now).unwrap_err();
@@ -493,8 +496,8 @@ fn without_the_check_of_the_name_the_chain_still_counts() {
     let (root, other) = (issue("root", None, &[&authority]), issue("root", None, &[&authority]));
     let leaf = issue_v1("broker", Some(&root), &[]);
     let accepts = |trusted: &Owner| {
-        let (verifier, host) =
-            (ServerVerifier::new(trusted.chain.clone(), false), "other".try_into().unwrap());
+        let verifier = ServerVerifier::new(trusted.chain.clone(), false);
+        let host = "other".try_into().unwrap();
         verifier.verify_server_cert(&leaf.chain[0], &[], &host, &[], UnixTime::now()).is_ok()
     };
     assert_eq!([accepts(&root), accepts(&other)], [true, false]);

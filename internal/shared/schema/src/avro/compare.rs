@@ -145,7 +145,8 @@ impl<'a> Comparison<'a> {
         written: &'a Type,
     ) -> Result<(), TooCostly> {
         self.steps.take((read.branches().len() + written.branches().len()) as u64)?;
-        let (mut by_name, mut by_alias) = (HashMap::<_, Vec<_>>::new(), HashMap::<_, Vec<_>>::new());
+        let mut by_name = HashMap::<_, Vec<_>>::new();
+        let mut by_alias = HashMap::<_, Vec<_>>::new();
         for branch in read.branches() {
             let &Type::Named(index) = branch else { continue };
             let named = &self.reader.named[index];
@@ -158,7 +159,8 @@ impl<'a> Comparison<'a> {
         for written in written.branches() {
             if let &Type::Named(index) = written {
                 let named = &self.writer.named[index];
-                let (kind, name) = (named.of.kind(), named.name.as_str());
+                let kind = named.of.kind();
+                let name = named.name.as_str();
                 let found = [by_name.get(&(kind, split_name(name).1)), by_alias.get(&(kind, name))];
                 let mut candidates: Vec<_> = found.into_iter().flatten().flatten().copied().collect();
                 if self.search == Search::LogicalTypes {
@@ -215,7 +217,8 @@ impl<'a> Comparison<'a> {
         let mut cause = Cause::Conflict(if_none);
         for &read in candidates {
             self.steps.take(STORING_STEPS)?;
-            let (reader, writer) = (&self.reader.named[read], &self.writer.named[written]);
+            let reader = &self.reader.named[read];
+            let writer = &self.writer.named[written];
             let pair = *self.indexes.entry((read, written)).or_insert_with(|| {
                 self.pairs.push(Pair::new(&reader.of, &writer.of));
                 self.pairs.len() - 1
@@ -253,7 +256,8 @@ impl<'a> Comparison<'a> {
 
     /// Reports each conflict once, with its shortest path.
     fn report(&self) -> Vec<Difference> {
-        let (mut differences, mut queue) = (Vec::new(), VecDeque::from([0]));
+        let mut differences = Vec::new();
+        let mut queue = VecDeque::from([0]);
         let mut origins = vec![None; self.pairs.len()];
         while let Some(pair) = queue.pop_front() {
             let start = self.conditions.partition_point(|it| it.location.pair < pair);
@@ -279,7 +283,8 @@ impl<'a> Comparison<'a> {
 
     /// A path begins with the outermost named type.
     fn path(&self, location: Location<'_>, origins: &[Option<Location<'_>>]) -> String {
-        let (mut path, mut outermost) = (Path::default(), 0);
+        let mut path = Path::default();
+        let mut outermost = 0;
         for location in std::iter::successors(Some(location), |it| origins[it.pair]).filter(|it| it.pair != 0)
         {
             (0..location.nesting).for_each(|_| path.prepend("[]"));
@@ -295,7 +300,8 @@ impl<'a> Comparison<'a> {
         let either = |backward, forward| {
             if self.search == Search::Incompatible(Direction::Forward) { forward } else { backward }
         };
-        let (reader, writer) = (either("new", "old"), either("old", "new"));
+        let reader = either("new", "old");
+        let writer = either("old", "new");
         match conflict {
             Conflict::Type { read, written } => {
                 let has_its_kind = |it| self.reader.resolve(it).kind() == self.writer.resolve(written).kind();
@@ -304,7 +310,8 @@ impl<'a> Comparison<'a> {
                 } else {
                     either("keep the old type, alone or in a union", "keep the old type, and add a field for the new one")
                 };
-                let (read, written) = (self.reader.describe(read), self.writer.describe(written));
+                let read = self.reader.describe(read);
+                let written = self.writer.describe(written);
                 format!("the {reader} schema expects {read}, but the {writer} schema can write {written}; {remedy}")
             }
             Conflict::Size { read, written } => {

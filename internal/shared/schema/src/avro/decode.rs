@@ -79,7 +79,8 @@ impl<'a> Decoder<'a> {
 
     /// Writes a value of a union, with a tag unless the plain value is known to get the same branch again.
     fn branch(&mut self, union: &Type, branch: &'a Type, depth: usize) -> Result<(), Mismatch> {
-        let (schema, start) = (self.schema, self.text().len());
+        let schema = self.schema;
+        let start = self.text().len();
         let keys = match schema.resolve(branch) {
             Type::Map(values) => Some(self.blocks(values, true, deeper(depth)?)?),
             record @ Type::Record(names, _) => {
@@ -88,7 +89,8 @@ impl<'a> Decoder<'a> {
             }
             scalar => self.scalar(scalar).map(|()| None)?,
         };
-        let (branches, json) = (union.branches(), &self.text()[start..]);
+        let branches = union.branches();
+        let json = &self.text()[start..];
         let allowance =
             (self.text().len() + 4096).saturating_mul(64).min(WORK_MAX).saturating_sub(self.trial_work);
         let mut encoder = Encoder::new(schema, Notation::Strict, allowance.saturating_sub(branches.len()));

@@ -136,7 +136,8 @@ impl<'a> Encoder<'a> {
     }
 
     fn scalar(&mut self, of: &Type, value: &Node) -> Option<()> {
-        let (notation, in_default) = (self.notation, self.in_default());
+        let notation = self.notation;
+        let in_default = self.in_default();
         let output = &mut self.output;
         let bytes = |logical: &Logical, size| match in_default {
             true => value.as_str()?.chars().map(|it| u8::try_from(it).ok()).collect(),
@@ -246,8 +247,10 @@ impl<'a> Encoder<'a> {
         attempts: &[Attempt<'_>],
         depth: usize,
     ) -> Result<Option<usize>, Mismatch> {
-        let (branches, start) = (union.branches(), self.output.len());
-        let (mut best, mut best_score) = (None, (false, 0));
+        let branches = union.branches();
+        let start = self.output.len();
+        let mut best = None;
+        let mut best_score = (false, 0);
         for (at, attempt) in attempts.iter().enumerate() {
             let Some(error) = self.attempt(branches, attempt, depth)? else {
                 if !self.in_default() {
@@ -259,7 +262,8 @@ impl<'a> Encoder<'a> {
             // The author probably meant the branch of the tag, or else the branch that fits furthest.
             let score = (attempt.has_tag(), error.path.depth());
             if attempts.len() == 1 || score > best_score {
-                (best, best_score) = (Some(error), score);
+                best = Some(error);
+                best_score = score;
             }
         }
         Err(best.unwrap_or_else(|| self.mismatch(union, value)))
@@ -295,7 +299,8 @@ impl<'a> Encoder<'a> {
         start: usize,
         depth: usize,
     ) -> Result<(), Mismatch> {
-        let (schema, mut written) = (self.schema, None);
+        let schema = self.schema;
+        let mut written = None;
         for other in others.iter().filter(|it| chosen.ties_with(it, schema, branches)) {
             written.get_or_insert_with(|| self.output.split_off(start));
             if self.attempt(branches, other, depth)?.is_none() {

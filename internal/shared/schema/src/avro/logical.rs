@@ -138,8 +138,8 @@ impl Logical {
         // A sign would begin a year with any number of digits.
         let time: prost_types::Timestamp =
             Some(text).filter(|it| !it.starts_with(['+', '-']))?.parse().ok()?;
-        let (nanos, unit) =
-            (i128::from(time.seconds) * 1_000_000_000 + i128::from(time.nanos), i128::from(unit_nanos));
+        let nanos = i128::from(time.seconds) * 1_000_000_000 + i128::from(time.nanos);
+        let unit = i128::from(unit_nanos);
         (nanos / unit).try_into().ok().filter(|_| nanos % unit == 0)
     }
 
@@ -153,7 +153,8 @@ impl Logical {
                 Some([vec![if *bytes.first()? < 0x80 { 0 } else { 0xff }; padding], bytes].concat())
             }
             Self::BigDecimal => {
-                let ((unscaled, scale), mut bytes) = (parse_decimal(value, None, DIGITS_MAX)?, Vec::new());
+                let (unscaled, scale) = parse_decimal(value, None, DIGITS_MAX)?;
+                let mut bytes = Vec::new();
                 put_bytes(&mut bytes, &unscaled);
                 put_long(&mut bytes, scale);
                 Some(bytes)
@@ -272,7 +273,8 @@ fn parse_decimal(value: &Node, scale: Option<i64>, precision: u32) -> Option<(Ve
         return None;
     }
     let written_scale = fraction.len() as i64 - i64::from(exponent.parse::<i16>().ok()?);
-    let (scale, significant) = (scale.unwrap_or(written_scale), digits.trim_matches('0'));
+    let scale = scale.unwrap_or(written_scale);
+    let significant = digits.trim_matches('0');
     if significant.is_empty() {
         return Some((vec![0], scale));
     }

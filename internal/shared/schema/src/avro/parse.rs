@@ -119,7 +119,8 @@ impl Parser {
     }
 
     fn union(&mut self, nodes: &mut [Node], namespace: &str) -> Result<Type, Mismatch> {
-        let (mut branches, mut tags) = (Vec::new(), HashSet::new());
+        let mut branches = Vec::new();
+        let mut tags = HashSet::new();
         for node in nodes {
             let branch = self.parse(node, namespace)?;
             let tag = match branch {
@@ -137,7 +138,8 @@ impl Parser {
 
     fn define(&mut self, schema: &mut Node, outer: &str) -> Result<Type, Mismatch> {
         let name = self.qualify(schema["namespace"].as_str().unwrap_or(outer), name_in(&schema["name"])?)?;
-        let (namespace, index) = (split_name(&name).0, self.index(&name));
+        let namespace = split_name(&name).0;
+        let index = self.index(&name);
         if self.imported.remove(&index) {
             self.warn(&format!(
                 "a reference also defines {name}, which some clients refuse; write only its name here"

@@ -44,7 +44,8 @@ pub(super) fn resolved(schema: &Node, imports: &[Node], has_namespaces: bool) ->
     let outer = if has_namespaces { "any" } else { "" };
     let mut printer = Printer { separate_within: Some(outer), ..Printer::default() };
     printer.documents(schema, imports);
-    let (mut resolved, mut open) = (String::new(), vec![(printer.text, printer.uses.into_iter(), 0)]);
+    let mut resolved = String::new();
+    let mut open = vec![(printer.text, printer.uses.into_iter(), 0)];
     while let Some((text, uses, copied)) = open.last_mut() {
         if let Some((inner, place)) =
             uses.find_map(|(name, place)| Some((printer.definitions.remove(name)?, place)))

@@ -26,7 +26,8 @@ impl Alphabet {
         }
         let edges =
             sets.iter().flatten().flat_map(|it| [Some(it.start()), (it.end()..=char::MAX).nth(1)]).flatten();
-        let (mut ranges, mut firsts) = (Vec::new(), HashMap::new());
+        let mut ranges = Vec::new();
+        let mut firsts = HashMap::new();
         for start in BTreeSet::from_iter(edges.filter(|it| !it.is_ascii()).chain(['\u{80}'])) {
             let has = |set: &Vec<ClassUnicodeRange>| {
                 set.get(set.partition_point(|it| it.end() < start)).is_some_and(|it| it.start() <= start)

@@ -77,7 +77,8 @@ impl Program {
             Group::Capture(name) => Some((index, *name)),
             _ => None,
         }));
-        let (mut program, mut slots) = (Self::default(), HashMap::new());
+        let mut program = Self::default();
+        let mut slots = HashMap::new();
         for (index, group) in groups.iter().enumerate() {
             if let Group::Reference(name) = group {
                 let (target, _) = match name.parse::<usize>() {
@@ -172,7 +173,8 @@ impl Compiler<'_> {
     }
 
     fn alternation(&mut self, parts: &[Hir], is_backward: bool) -> Option<()> {
-        let ((last, others), mut jumps) = (parts.split_last()?, Vec::new());
+        let (last, others) = parts.split_last()?;
+        let mut jumps = Vec::new();
         for part in others {
             let fork = self.reserve()?;
             self.part(part, is_backward)?;
@@ -199,7 +201,8 @@ impl Compiler<'_> {
         (0..*min).try_for_each(|_| iteration(self))?;
         let slot =
             if max.is_none() && self.may_be_empty(sub) { Some(self.program.take_slots(1)?) } else { None };
-        let (mut forks, outer_slot) = (Vec::new(), self.outer_slot);
+        let mut forks = Vec::new();
+        let outer_slot = self.outer_slot;
         self.outer_slot = slot.or(outer_slot);
         for _ in 0..max.map_or(1, |max| max - min) {
             forks.push(self.reserve()?);
@@ -231,7 +234,8 @@ impl Compiler<'_> {
                 self.push_if(slot.map(|it| Instruction::Save(it + u16::from(!is_backward))))
             }
             Group::Around { is_behind, is_negated } => {
-                let (start, outer_slot) = (self.reserve()?, self.outer_slot.take());
+                let start = self.reserve()?;
+                let outer_slot = self.outer_slot.take();
                 self.part(sub, is_behind)?;
                 self.outer_slot = outer_slot;
                 self.push(Instruction::Match)?;
@@ -358,7 +362,8 @@ impl Outcomes {
 impl Search<'_> {
     /// Only a look-around recurses, and the parser limits their nesting.
     fn run(&mut self, mut next: u16, mut at: usize, is_backward: bool) -> Option<bool> {
-        let (base, text) = (self.undos.len(), self.text);
+        let base = self.undos.len();
+        let text = self.text;
         loop {
             self.spend(1)?;
             let instruction = self.program.instructions[usize::from(next)];
@@ -476,7 +481,8 @@ impl Search<'_> {
             && *earlier < u8::MAX
             && *last_at == previous(self.text, at, is_backward)
         {
-            (*last_at, *earlier) = (at as u32, *earlier + 1);
+            *last_at = at as u32;
+            *earlier += 1;
             return Some(());
         }
         self.remember(Undo::Visit { branch, at: at as u32, earlier: 0 })
@@ -488,7 +494,8 @@ impl Search<'_> {
         if let Some(Undo::Visit { at, earlier, .. }) = self.undos.last_mut()
             && *earlier > 0
         {
-            (*at, *earlier) = (previous(self.text, *at as usize, is_backward), *earlier - 1);
+            *at = previous(self.text, *at as usize, is_backward);
+            *earlier -= 1;
         } else {
             self.undos.pop();
             self.dependent_undos = self.dependent_undos.min(self.undos.len());
@@ -535,7 +542,8 @@ fn contains(class: &ClassUnicode, char: char) -> bool {
 
 /// `None` for an assertion that ECMAScript lacks.
 fn holds(look: Look, text: &str, at: usize) -> Option<bool> {
-    let (matcher, text) = (LookMatcher::new(), text.as_bytes());
+    let matcher = LookMatcher::new();
+    let text = text.as_bytes();
     Some(match look {
         Look::Start => at == 0,
         Look::End => at == text.len(),

@@ -205,7 +205,9 @@ impl Comparison<'_> {
     }
 
     fn all_branches(&mut self, claim: Claim, choice: &Choice) -> Compared {
-        let (mut found, mut seen, mut may_overlap) = (Found::new(), 0, false);
+        let mut found = Found::new();
+        let mut seen = 0;
+        let mut may_overlap = false;
         for &written in &choice.branches {
             let scope = claim.scope.map(|it| Scope { branch: Some(written), ..it });
             merge(&mut found, self.check(Claim { written, scope, ..claim })?);
@@ -226,8 +228,8 @@ impl Comparison<'_> {
     /// Each type of the writer may go to another alternative.
     fn some_branch(&mut self, claim: Claim, choice: &Choice) -> Compared {
         'types: for types in (0..Types::BITS).map(|it| claim.types & 1 << it).filter(|&it| it != 0) {
-            let (start, count) =
-                (self.last_branch.get(&claim.read).copied().unwrap_or(0), choice.branches.len());
+            let start = self.last_branch.get(&claim.read).copied().unwrap_or(0);
+            let count = choice.branches.len();
             let mut failures = Vec::new();
             for index in (start..start + count).map(|it| it % count) {
                 self.steps.take(1)?;
@@ -256,7 +258,8 @@ impl Comparison<'_> {
 
     fn own(&mut self, Claim { read, written, types, scope, .. }: Claim) -> Compared {
         let new_format = self.new_format(read, written).filter(|_| types & STRING != 0);
-        let (read, written) = (&self.reader.graph.nodes[read], &self.writer.graph.nodes[written]);
+        let read = &self.reader.graph.nodes[read];
+        let written = &self.writer.graph.nodes[written];
         if types & !read.types != 0 {
             return Ok(vec![self.allows(&if read.types == 0 {
                 "it".into()
@@ -287,7 +290,8 @@ impl Comparison<'_> {
 
     /// The keywords that have no subschema.
     fn limits(&self, read: &Node, written: &Node, types: Types) -> Found {
-        let (mut found, mut unmet) = (Found::new(), Vec::new());
+        let mut found = Found::new();
+        let mut unmet = Vec::new();
         match (&read.values, &written.values) {
             (Some(ours), Some(theirs)) => found.extend(
                 theirs.difference(ours).next().map(|it| self.allows(&format!("the value {it:.100}"))),
@@ -346,7 +350,8 @@ impl Comparison<'_> {
     }
 
     fn array(&mut self, read: &Node, written: &Node) -> Compared {
-        let (mut found, count) = (Found::new(), read.prefix_items.len().max(written.prefix_items.len()));
+        let mut found = Found::new();
+        let count = read.prefix_items.len().max(written.prefix_items.len());
         for index in (0..=count).take_while(|&it| written.item_count.max.is_none_or(|max| (it as u64) < max))
         {
             let [ours, theirs] = [read, written].map(|it| {
@@ -413,7 +418,8 @@ impl Comparison<'_> {
 
     /// Explains the two most common surprises: a property is added to an open object, or removed from a closed one.
     fn one_sided(&self, read: &Node, written: &Node, name: &str, ours: Id, theirs: &[Id]) -> Option<String> {
-        let (reader, writer) = (self.reader.age, self.writer.age);
+        let reader = self.reader.age;
+        let writer = self.writer.age;
         if theirs == [ANYTHING] && !written.properties.contains_key(name) {
             let remedy = self.remedy(
                 "this needs \"additionalProperties\": false in the old schema, the policy LENIENT, or the level FORWARD",
@@ -437,8 +443,8 @@ impl Comparison<'_> {
         let may_narrow = parts.is_some_and(|it| others(read) == NOTHING || it.iter().all(adds_nothing));
         let mut pairs =
             Vec::from_iter((!may_narrow).then(|| (".*".to_owned(), others(read), others(written))));
-        let (ours, theirs) =
-            (self.reader.patterns(read, self.steps)?, self.writer.patterns(written, self.steps)?);
+        let ours = self.reader.patterns(read, self.steps)?;
+        let theirs = self.writer.patterns(written, self.steps)?;
         for (source, &id) in &ours {
             // A name that matches a new pattern may also match any pattern of the writer.
             let candidates = theirs
@@ -555,7 +561,9 @@ impl<'a> Side<'a> {
 
     /// The nodes that may apply to the value of a scope.
     fn parts(self, scope: Scope, steps: &mut Steps) -> Result<Vec<&'a Node>, TooCostly> {
-        let (mut parts, mut seen, mut pending) = (Vec::new(), HashSet::new(), vec![scope.root]);
+        let mut parts = Vec::new();
+        let mut seen = HashSet::new();
+        let mut pending = vec![scope.root];
         while let Some(id) = pending.pop() {
             steps.take(1)?;
             if !seen.insert(id) {

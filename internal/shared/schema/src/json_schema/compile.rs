@@ -116,7 +116,8 @@ impl<'a> Compiler<'a> {
                 if ptr::eq(target.0, &META_SCHEMA) {
                     self.warnings.add(schema, "a $ref to a meta-schema is never checked".into());
                 }
-                let (id, anchor) = (self.id(target)?, reference.split_once('#').unwrap_or_default().1);
+                let id = self.id(target)?;
+                let anchor = reference.split_once('#').unwrap_or_default().1;
                 if keyword != "$ref"
                     && (target.0["$dynamicAnchor"] == anchor || target.0["$recursiveAnchor"] == true)
                 {

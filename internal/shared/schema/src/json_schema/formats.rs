@@ -159,7 +159,8 @@ fn is_relative_pointer(text: &str) -> bool {
 
 /// Parses numbers that have exactly these counts of digits.
 fn numbers<const N: usize>(text: &str, separator: char, digits: [usize; N]) -> Option<[i32; N]> {
-    let (mut parts, mut numbers) = (text.splitn(N, separator), [0; N]);
+    let mut parts = text.splitn(N, separator);
+    let mut numbers = [0; N];
     for (number, digits) in numbers.iter_mut().zip(digits) {
         *number = parts.next().filter(|it| it.len() == digits && is_digits(it))?.parse().ok()?;
     }

@@ -157,7 +157,9 @@ fn backtracking(
 /// Rewrites the parts of ECMAScript's syntax that have another meaning for our parser. Also lists the capture groups of the result.
 fn translate(source: &str) -> (String, Vec<Group<'_>>) {
     let mut groups = Vec::new();
-    let (mut out, mut chars, mut in_class) = (String::new(), source.chars(), false);
+    let mut out = String::new();
+    let mut chars = source.chars();
+    let mut in_class = false;
     // The length of `out` before the first item of the current class.
     let mut first_item = 0;
     while let Some(char) = chars.next() {

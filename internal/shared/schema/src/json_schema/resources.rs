@@ -96,7 +96,8 @@ impl<'a> Resources<'a> {
     }
 
     fn add(&mut self, resource: Resource<'a>) -> Result<usize, String> {
-        let (index, address) = (self.all.len(), resource.address.to_string());
+        let index = self.all.len();
+        let address = resource.address.to_string();
         self.address_bytes += address.len();
         if address.len() > ADDRESS_BYTES_MAX || self.address_bytes > ADDRESSES_BYTES_MAX {
             return Err("the addresses in $id are too long".into());

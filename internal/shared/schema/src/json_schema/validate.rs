@@ -51,7 +51,8 @@ impl Validator<'_> {
             return Err("it is nested too deeply, or the schema refers to itself without end".into());
         }
         self.spend(1)?;
-        let (node, mut evaluated) = (&self.graph.nodes[id], Evaluated::new());
+        let node = &self.graph.nodes[id];
+        let mut evaluated = Evaluated::new();
         self.own_value(node, value)?;
         self.format(id, value)?;
         self.resources.push(node.resource);
@@ -166,7 +167,10 @@ impl Validator<'_> {
     }
 
     fn choice(&mut self, choice: &Choice, value: &Instance<'_>, evaluated: &mut Evaluated) -> Checked {
-        let (mut has_match, mut certain_matches, mut failures, mut failure) = (false, 0, 0, None);
+        let mut has_match = false;
+        let mut certain_matches = 0;
+        let mut failures = 0;
+        let mut failure = None;
         self.spend(1 + choice.branches.len() as u64 / SKIPS_PER_STEP)?;
         // A long choice is often a list of constants with titles.
         let is_long = choice.branches.len() as u64 >= SKIPS_PER_STEP && !value.is_container();
@@ -216,7 +220,8 @@ impl Validator<'_> {
 
     fn array(&mut self, node: &Node, items: &[Instance<'_>], evaluated: &mut Evaluated) -> Checked {
         self.spend(items.len() as u64)?;
-        let (mut possible, mut certain) = (0, 0);
+        let mut possible = 0;
+        let mut certain = 0;
         for (index, item) in items.iter().enumerate() {
             let mut is_evaluated = evaluated.contains(&index);
             if let Some((id, _)) = node.contains

@@ -33,7 +33,8 @@ impl<'a> Warnings<'a> {
 
     /// Notes a keyword that the draft lacks, or ignores beside `$ref`.
     pub fn skipped(&mut self, schema: &'a Value, keyword: &str, draft: Draft) {
-        let (first, name) = (Draft::first_with(keyword), draft.name());
+        let first = Draft::first_with(keyword);
+        let name = draft.name();
         if first > draft {
             let first = first.name();
             self.add(

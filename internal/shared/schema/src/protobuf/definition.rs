@@ -159,7 +159,8 @@ fn link(root: File, imports: &[Import]) -> Result<(Schema, File, Review), Invali
         Ok(file)
     });
     let schema = Schema::link(iter::once(Ok(root)).chain(others), Some(&built_in::TYPES))?;
-    let (mut visible, mut pending) = (HashSet::new(), file.dependency.clone());
+    let mut visible = HashSet::new();
+    let mut pending = file.dependency.clone();
     while let Some(name) = pending.pop() {
         pending.extend(exported.remove(name.as_str()).unwrap_or_default());
         visible.insert(name);

@@ -34,10 +34,12 @@ pub(super) fn read(bytes: &[u8]) -> Result<(FileDescriptorProto, Option<Edition>
         Value::Bytes(&option.encode_to_vec()).write(UNINTERPRETED, &mut out);
         Ok(out)
     };
-    let (mut edition, mut package_len) = (Edition::default(), 0);
+    let mut edition = Edition::default();
+    let mut package_len = 0;
     let mut note = |target: OptionTarget, name: &str, entries: &Entries<'_>| -> Result<_, Invalid> {
         if matches!(target, OptionTarget::File) {
-            (edition.number, package_len) = (entries.integer(EDITION)?, name.len());
+            edition.number = entries.integer(EDITION)?;
+            package_len = name.len();
             for entry in entries.get(OPTION_DEPENDENCY) {
                 if let Value::Bytes(name) = entry.value {
                     edition.option_imports.push(utf8(name)?.into());

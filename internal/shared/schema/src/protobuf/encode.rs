@@ -24,7 +24,8 @@ pub(super) struct Encoder<'a>(pub &'a Schema);
 
 impl Encoder<'_> {
     pub fn message(&self, message: &Message, json: &Node, depth: usize) -> Result<Vec<u8>, Mismatch> {
-        let (mut out, depth) = (Vec::new(), deeper(depth)?);
+        let mut out = Vec::new();
+        let depth = deeper(depth)?;
         match (form(message), json) {
             (Some(Form::Timestamp), Node::String(text)) => {
                 let is_in_range = |it: &Timestamp| readable::timestamp(it.seconds, it.nanos.into()).is_some();
@@ -76,7 +77,9 @@ impl Encoder<'_> {
         ignored: Option<&str>,
         depth: usize,
     ) -> Result<Vec<u8>, Mismatch> {
-        let (mut given, mut oneofs, mut out) = (BTreeMap::new(), HashMap::new(), Vec::new());
+        let mut given = BTreeMap::new();
+        let mut oneofs = HashMap::new();
+        let mut out = Vec::new();
         for (name, json) in members(json)?.iter().filter(|it| Some(it.0.as_str()) != ignored) {
             let refuse = |why: String| Err(Mismatch::from(why).within(name));
             let Some(field) =
@@ -119,7 +122,8 @@ impl Encoder<'_> {
             }
             return Ok(());
         }
-        let (is_packed, mut packed) = (field.is_packed && self.0.packable(field).is_some(), Vec::new());
+        let is_packed = field.is_packed && self.0.packable(field).is_some();
+        let mut packed = Vec::new();
         for (index, item) in json.as_array().ok_or("expected an array")?.iter().enumerate() {
             let written = if is_packed {
                 self.numeric(field, item).map(|it| it.write_untagged(&mut packed))

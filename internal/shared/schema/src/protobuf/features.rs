@@ -80,7 +80,9 @@ impl Features {
 
     /// The parser has put spaces between the tokens. Nested values are language-specific features.
     fn read_text(&mut self, target: OptionTarget, text: &str) -> Result<(), Invalid> {
-        let (mut depth, mut before, mut last) = (0, "", "");
+        let mut depth = 0;
+        let mut before = "";
+        let mut last = "";
         for word in text.split_whitespace() {
             match word {
                 "{" | "<" => depth += 1,
@@ -88,7 +90,8 @@ impl Features {
                 _ if depth == 0 && last == ":" => self.set(target, before, word)?,
                 _ => {}
             }
-            (before, last) = (last, word);
+            before = last;
+            last = word;
         }
         Ok(())
     }
@@ -105,7 +108,8 @@ impl Features {
         match (name, target) {
             ("field_presence", File) if value != "LEGACY_REQUIRED" => self.is_implicit = value == "IMPLICIT",
             ("field_presence", Field) => {
-                (self.is_implicit, self.is_required) = (value == "IMPLICIT", value == "LEGACY_REQUIRED");
+                self.is_implicit = value == "IMPLICIT";
+                self.is_required = value == "LEGACY_REQUIRED";
             }
             ("enum_type", File | Enum) => self.is_closed = value == "CLOSED",
             ("repeated_field_encoding", File | Field) => self.is_expanded = value == "EXPANDED",

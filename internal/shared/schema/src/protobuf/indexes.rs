@@ -81,7 +81,8 @@ pub(super) fn write(schema: &Schema, message: &Message) -> Vec<u8> {
     let contains = |outer: &String| {
         message.name.strip_prefix(outer).is_some_and(|it| it.is_empty() || it.starts_with('.'))
     };
-    let (mut path, mut choices) = (Vec::new(), &schema.messages[..]);
+    let mut path = Vec::new();
+    let mut choices = &schema.messages[..];
     while let Some(index) = choices.iter().position(contains) {
         path.push(index);
         choices = schema.message(&choices[index]).map_or(&[], |it| &it.nested);
@@ -144,7 +145,8 @@ fn by_content<'a>(schema: &'a Schema, bytes: &[u8], choice: &ProtobufChoice) -> 
     let undecided = |why: &str| -> Invalid {
         format!("{MISSING}, and {why}; set the option protobuf-as to the name of its message").into()
     };
-    let (mut found, mut budget) = (None, Budget::new());
+    let mut found = None;
+    let mut budget = Budget::new();
     for message in candidates {
         if fit(schema, message, bytes, &mut budget) == Fit::Exactly
             && let Some(other) = found.replace(message)
@@ -164,10 +166,12 @@ fn follow<'a>(
 ) -> Result<Reading<'a>, Invalid> {
     let mut input = Input(payload);
     let count = u8::try_from(input.signed()?).map_err(|_| "its message indexes are invalid")?;
-    let (mut name, mut choices) = (schema.messages.first(), &schema.messages[..]);
+    let mut name = schema.messages.first();
+    let mut choices = &schema.messages[..];
     for _ in 0..count {
         let chosen = input.choose(choices, "message")?;
-        (name, choices) = (Some(chosen), schema.message(chosen).map_or(&[][..], nested));
+        name = Some(chosen);
+        choices = schema.message(chosen).map_or(&[][..], nested);
     }
     let message = name.and_then(|it| schema.message(it)).ok_or("the schema has no message")?;
     Ok(Reading { message, bytes: input.0, ambiguity: None })

@@ -74,7 +74,8 @@ impl Options<'_> {
         option_target: OptionTarget,
         options: &[UninterpretedOption],
     ) -> Result<Vec<String>, Invalid> {
-        let (mut bytes, mut printed) = (Vec::new(), Vec::new());
+        let mut bytes = Vec::new();
+        let mut printed = Vec::new();
         for option in options {
             if let Some(encoded) = self.encode(option_target, option) {
                 bytes.extend(encoded);
@@ -125,7 +126,8 @@ impl Options<'_> {
         depth: usize,
     ) -> Option<Vec<u8>> {
         let (first, rest) = path.split_first().filter(|_| depth < DEPTH_MAX)?;
-        let (field, mut out) = (self.field(message, &first.name_part, first.is_extension)?, Vec::new());
+        let field = self.field(message, &first.name_part, first.is_extension)?;
+        let mut out = Vec::new();
         if rest.is_empty() {
             self.encode_value(field, tokens, &mut out, depth)?;
         } else {
@@ -357,7 +359,8 @@ impl<'a> Tokens<'a> {
     fn string(&mut self) -> Option<Vec<u8>> {
         let mut joined: Option<Vec<u8>> = None;
         while self.skip('"') {
-            let (out, mut bytes) = (joined.get_or_insert_default(), self.0.bytes());
+            let out = joined.get_or_insert_default();
+            let mut bytes = self.0.bytes();
             loop {
                 out.push(match bytes.next()? {
                     b'"' => break,

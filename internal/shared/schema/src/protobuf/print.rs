@@ -202,7 +202,8 @@ impl Printer<'_> {
     }
 
     fn field(&mut self, field: &FieldDescriptorProto, nested: &Nested<'_>) -> Printed {
-        let (name, number) = (field.name(), field.number());
+        let name = field.name();
+        let number = field.number();
         let mut options = Vec::from_iter(default_value(field).map(|it| format!("default = {it}")));
         if field.json_name() != camel_case(name) {
             options.push(format!("json_name = {}", quote(field.json_name().as_bytes())));

@@ -110,7 +110,8 @@ pub(super) fn review(
     namespace: Namespace<'_>,
 ) -> Result<Review, Invalid> {
     let mut reviewer = Reviewer { schema, root, visible, extended: HashSet::new(), found: namespace.review };
-    let (file, scope) = (&root.descriptor, root.descriptor.package());
+    let file = &root.descriptor;
+    let scope = root.descriptor.package();
     reviewer.imports(imports);
     reviewer.features("the file", root.features, OptionTarget::File, written!(file))?;
     file.message_type.iter().try_for_each(|it| reviewer.message(scope, it, root.features))?;
@@ -158,7 +159,8 @@ impl<'a> Reviewer<'a> {
     }
 
     fn message(&mut self, scope: &str, message: &'a DescriptorProto, outer: Features) -> Result<(), Invalid> {
-        let (name, options) = (&full_name(scope, message.name())?, written!(message));
+        let name = &full_name(scope, message.name())?;
+        let options = written!(message);
         let features = self.features(name, outer, OptionTarget::Message, options)?;
         for oneof in &message.oneof_decl {
             self.features(name, features, OptionTarget::Oneof, written!(oneof))?;
@@ -240,7 +242,8 @@ impl<'a> Reviewer<'a> {
     }
 
     fn extension(&mut self, name: &str, field: &'a FieldDescriptorProto) {
-        let (of, number) = (field.extendee().trim_start_matches('.'), field.number());
+        let of = field.extendee().trim_start_matches('.');
+        let number = field.number();
         let Some(message) = self.schema.message(of) else { return };
         // The built-in copy of `descriptor.proto` has no ranges.
         let is_option = of.starts_with("google.protobuf.") && number >= OPTION_NUMBER_MIN;

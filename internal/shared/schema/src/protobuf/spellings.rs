@@ -14,10 +14,13 @@ const ESCAPES: &str = "abfnrtvxXuU01234567\\?'\"";
 
 /// `None` if nothing changes, or if the text becomes longer than a schema may be.
 pub(super) fn respell(text: &str) -> Option<String> {
-    let (mut out, mut rest) = (String::new(), text);
-    let (mut before, mut last) = ("", "");
+    let mut out = String::new();
+    let mut rest = text;
+    let mut before = "";
+    let mut last = "";
     // The tokens since the last separator. At the start of a list, they are the option's name with its `=`.
-    let (mut head, mut separator) = (String::new(), "");
+    let mut head = String::new();
+    let mut separator = "";
     // Within a list, the depth of brackets and braces. The list's own bracket counts.
     let mut depth = 0;
     while !rest.is_empty() {
@@ -51,7 +54,8 @@ pub(super) fn respell(text: &str) -> Option<String> {
             (_, 0) => head.extend([token, " "]),
             _ => {}
         }
-        (before, last) = (last, token);
+        before = last;
+        last = token;
         if out.len() > SCHEMA_BYTES_MAX {
             return None;
         }

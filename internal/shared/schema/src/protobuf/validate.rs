@@ -38,7 +38,9 @@ struct Validator<'a> {
 
 impl Validator<'_> {
     fn message(&mut self, message: &Message, bytes: &[u8], depth: usize) -> Result<(), Mismatch> {
-        let (mut input, depth, mut required) = (Input(bytes), deeper(depth)?, BTreeSet::new());
+        let mut input = Input(bytes);
+        let depth = deeper(depth)?;
+        let mut required = BTreeSet::new();
         while let Some(tag) = input.0.first() {
             let (number, value) = next_field(&mut input, self.budget)?;
             let Some(field) = message.numbered(number) else {

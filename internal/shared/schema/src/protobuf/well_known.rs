@@ -51,7 +51,8 @@ impl Decoder<'_> {
 
     /// The content stays in Base64 if the schema does not define its type.
     fn any(&mut self, entries: &Entries<'_>, depth: usize) -> Result<(), Invalid> {
-        let (url, bytes) = (utf8(entries.bytes(1)?)?, entries.bytes(2)?);
+        let url = utf8(entries.bytes(1)?)?;
+        let bytes = entries.bytes(2)?;
         if url.is_empty() && bytes.is_empty() {
             return self.json.raw("{}");
         }

@@ -158,7 +158,8 @@ fn field<'a>(
     depth: usize,
 ) -> Result<(u32, Option<Value<'a>>), Invalid> {
     let tag = u32::try_from(input.varint()?).ok().filter(|&it| it >= 8).ok_or("a field number is invalid")?;
-    let (number, start) = (tag >> 3, input.0);
+    let number = tag >> 3;
+    let start = input.0;
     let wire_type = match tag & 7 {
         0 => Value::Varint(0),
         1 => Value::Fixed64(0),

@@ -74,7 +74,8 @@ impl Generator {
     }
 
     fn record(&mut self, name: &str, depth: usize) -> Generated {
-        let (mut fields, mut values) = (Vec::new(), Vec::new());
+        let mut fields = Vec::new();
+        let mut values = Vec::new();
         for field in some(&mut self.random, &NAMES) {
             let of = self.any(depth);
             let default = if of.schema.starts_with("[{'type':'null'") { ",'default':null" } else { "" };
@@ -122,7 +123,8 @@ impl Generator {
             _ => ("enum", &[], 0, Box::new(|it| long(it.i64(0..2)))),
         };
         let logical = self.random.choice(logical_types).filter(|_| self.random.bool()).unwrap_or(&"");
-        let (scale, symbol) = (self.random.u8(..3), pick(&mut self.random, &NAMES));
+        let scale = self.random.u8(..3);
+        let symbol = pick(&mut self.random, &NAMES);
         // Each kind ignores the keys of the others.
         let schema = format!(
             "{{'type':'{kind}','name':'{name}','size':{size},'symbols':['{symbol}','Z'],\

@@ -187,7 +187,8 @@ fn avros_own_json_is_refused_unless_the_decoder_prints_the_same_record() {
 
 #[test]
 fn times_and_decimals_are_never_rounded() {
-    let (time, decimal) = (logical("long", "timestamp-millis", 0), logical("fixed", "decimal", 16));
+    let time = logical("long", "timestamp-millis", 0);
+    let decimal = logical("fixed", "decimal", 16);
     check(&time, "'1970-01-01T01:00:00.001+01:00'", Ok(&[2]));
     for wrong in ["'1970-01-01T00:00:00.0001Z'", "'2023-02-29T00:00:00Z'", "'2023-00-00'", "'é'", "''"] {
         check(&time, wrong, Err("a time such as"));
@@ -229,7 +230,8 @@ fn random_logical_values_keep_their_bytes() {
 
 #[test]
 fn random_payloads_of_random_schemas_keep_their_json() {
-    let (mut random, mut valid) = (Rng::with_seed(2), 0);
+    let mut random = Rng::with_seed(2);
+    let mut valid = 0;
     for pair in generated_pairs().iter().take(200) {
         // Random decimals would exceed their precision.
         let schema = avro(&pair["old"].as_str().unwrap().replace("decimal", "ignored"));

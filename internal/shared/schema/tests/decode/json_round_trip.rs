@@ -10,7 +10,8 @@ fn case(random: &mut Rng, depth: u32) -> (Value, String, String) {
         String::from_iter((0..random.usize(..8)).filter_map(|_| {
             random.choice(['a', ' ', '"', '\\', '\n', '\0', '\u{7f}', '\u{202e}', 'é', '😀'])
         }));
-    let (quoted, number) = (json!(text).to_string(), random.i64(..));
+    let quoted = json!(text).to_string();
+    let number = random.i64(..);
     if depth == 0 {
         let (schema, good, bad) = match random.u8(..6) {
             0 => (json!({"type": "integer"}), random.i128(..).to_string(), "0.5"),

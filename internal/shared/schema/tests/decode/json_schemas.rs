@@ -178,8 +178,8 @@ fn ordinary_patterns_that_backtrack_judge_long_strings() {
         (r"^(?!.*\s+$)(?!.*<.*>).*$", "a < b ", "x"),
         (r"(\w+) \1", "a", ".b b"),
     ] {
-        let (schema, text) =
-            (parse(&format!("'pattern':{pattern:?}")), repeated.repeat(sample_or_full(1000, 5000)));
+        let schema = parse(&format!("'pattern':{pattern:?}"));
+        let text = repeated.repeat(sample_or_full(1000, 5000));
         assert_eq!(validate(&schema, &format!("'{text}{valid_end}'")), Ok(()), "{pattern}");
         refused(validate(&schema, &format!("'{text}'")), "expected the pattern");
     }
@@ -311,10 +311,12 @@ fn warnings_name_the_unchecked_keywords() {
 
 #[test]
 fn the_lenient_policy_lets_properties_come_and_go_but_not_change() {
-    let (text, number) = ("'properties':{'a':{'type':'string'}}", "'properties':{'a':{'type':'number'}}");
-    let (open, closed) = ("'title':'t'", "'additionalProperties':false");
-    let (texts, numbers) =
-        ("'additionalProperties':{'type':'string'}", "'additionalProperties':{'type':'number'}");
+    let text = "'properties':{'a':{'type':'string'}}";
+    let number = "'properties':{'a':{'type':'number'}}";
+    let open = "'title':'t'";
+    let closed = "'additionalProperties':false";
+    let texts = "'additionalProperties':{'type':'string'}";
+    let numbers = "'additionalProperties':{'type':'number'}";
     let passes = |shape: &str, old: &str, new: &str| {
         let [old, new] = [old, new].map(|it| parse(&shape.replace('X', it)));
         let found = new.lenient_differences(&old, Direction::Backward, &mut Steps::default()).unwrap();

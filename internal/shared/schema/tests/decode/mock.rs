@@ -59,7 +59,8 @@ impl Mock {
     }
 
     fn serve(&self, stream: impl Read + Write) {
-        let (mut stream, mut head) = (BufReader::new(stream), String::new());
+        let mut stream = BufReader::new(stream);
+        let mut head = String::new();
         while stream.read_line(&mut head).is_ok_and(|read| read > 2) {}
         let Some(path) = head.split(' ').nth(1) else { return };
         let known = self.responses.lock().unwrap().get(path).cloned();

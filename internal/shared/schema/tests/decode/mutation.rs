@@ -48,7 +48,8 @@ fn is_decoded(client: &mut Registry, payload: &[u8]) -> bool {
 
 #[test]
 fn payloads() {
-    let (mock, mut random) = (Mock::start(None), Rng::with_seed(1));
+    let mock = Mock::start(None);
+    let mut random = Rng::with_seed(1);
     let cases = sample_or_full(2000, 20_000);
     for (format, schema, payload) in CASES {
         mock.schema(ROOT, format, schema, &[]);
@@ -60,7 +61,8 @@ fn payloads() {
 
 #[test]
 fn schemas() {
-    let (mock, mut random) = (Mock::start(None), Rng::with_seed(2));
+    let mock = Mock::start(None);
+    let mut random = Rng::with_seed(2);
     let cases = sample_or_full(100, 500);
     for (format, schema, payload) in &CASES[..2] {
         let decoded = (0..cases).filter(|_| {

@@ -46,8 +46,8 @@ fn features_decide_the_encoding() {
 #[test]
 fn a_file_can_move_to_an_edition_if_its_encoding_stays() {
     let old = parse("message M { required bool a = 1; optional group G = 2 {} }").unwrap();
-    let (required, group) =
-        ("[features.field_presence = LEGACY_REQUIRED]", "[features.message_encoding = DELIMITED]");
+    let required = "[features.field_presence = LEGACY_REQUIRED]";
+    let group = "[features.message_encoding = DELIMITED]";
     for (g, expected) in [(group, ""), ("", "M.g: it is M.G in the new schema and M.G as a group")] {
         let new =
             format!("edition = '2023'; message M {{ bool a = 1 {required}; G g = 2 {g}; message G {{}} }}");
@@ -81,7 +81,8 @@ fn the_rules_of_editions_are_checked() {
 fn a_damaged_text_is_refused_or_prints_as_valid_text() {
     let mut random = fastrand::Rng::with_seed(1);
     for _ in 0..200 {
-        let (mut text, at) = (PARCEL.to_owned(), random.usize(..PARCEL.len() - 8));
+        let mut text = PARCEL.to_owned();
+        let at = random.usize(..PARCEL.len() - 8);
         text.replace_range(at..at + random.usize(..8), random.choice(["", "{", "}", ";", "'", "é"]).unwrap());
         if let Ok(schema) = parse(&text) {
             assert_eq!(parse(&schema.normalized()).unwrap().canonical(), schema.canonical(), "{text}");

@@ -72,7 +72,8 @@ struct Generator {
 
 impl Generator {
     fn new(seed: u64) -> Self {
-        let (mut random, types) = (Rng::with_seed(seed), Vec::from_iter(TYPES.split(' ')));
+        let mut random = Rng::with_seed(seed);
+        let types = Vec::from_iter(TYPES.split(' '));
         let is_proto3 = random.bool();
         let plain = if is_proto3 { Label::Implicit } else { Label::Optional };
         let labels = [plain, Label::Optional, Label::Repeated, Label::Map, Label::Oneof];
@@ -90,7 +91,8 @@ impl Generator {
         for (index, fields) in self.messages.iter().enumerate() {
             text += &format!("\nmessage M{index} {{");
             for &(number, label, of) in fields {
-                let (of, field) = (full_name(of), format!("f_{number} = {number};"));
+                let of = full_name(of);
+                let field = format!("f_{number} = {number};");
                 text += &match label {
                     Label::Implicit => format!("{of} {field}"),
                     Label::Optional => format!("optional {of} {field}"),
@@ -139,7 +141,8 @@ impl Generator {
     }
 
     fn value(&mut self, of: &str, depth: usize) -> Wire {
-        let (any, shift) = (self.random.i64(..), self.random.u32(..64));
+        let any = self.random.i64(..);
+        let shift = self.random.u32(..64);
         let bits =
             self.random.choice([0, 1, -1, i64::MIN, i64::MAX, any, any >> shift, any >> shift]).unwrap();
         match of {

@@ -163,7 +163,8 @@ fn the_spellings_of_protoc_and_of_other_registries_are_accepted() {
             r"option (confluent.message_meta).doc = '\\d\\.\'\\d\n';",
         ),
     ] {
-        let (schema, expected) = (parse(&file(rare)), parse(&file(usual)));
+        let schema = parse(&file(rare));
+        let expected = parse(&file(usual));
         assert_eq!((schema.text(), schema.normalized()), (&*file(rare), expected.normalized()));
         assert_eq!(parse(&schema.serialized().unwrap()).canonical(), expected.canonical());
     }
@@ -330,7 +331,8 @@ fn types_change_only_within_their_group() {
 
 #[test]
 fn each_rule_of_compatibility() {
-    let (apart, together) = ("E a = 1; E b = 2;", "oneof o { E a = 1; E b = 2; }");
+    let apart = "E a = 1; E b = 2;";
+    let together = "oneof o { E a = 1; E b = 2; }";
     for (old, new, expected) in [
         (apart, "optional E c = 1; optional E d = 3; message N {}", ""),
         ("optional E a = 1;", "E a = 1;", ""),
@@ -358,7 +360,8 @@ fn each_rule_of_compatibility() {
         check_change(&parse(&message(old)), &parse(&message(new)), expected);
     }
     check_change(&parse("package a;"), &parse("package b;"), "keep the package");
-    let (schema, mut steps) = (parse(ORDER), Steps::default());
+    let schema = parse(ORDER);
+    let mut steps = Steps::default();
     steps.take(Steps::MAX - 5).unwrap();
     assert_eq!(schema.differences(&schema, Direction::Backward, &mut steps), Err(TooCostly));
 }
@@ -384,7 +387,8 @@ fn values_survive_a_round_trip() {
         ("google.protobuf.Any", r#"{"@type":"x/M","a":{"@type":"x/N","value":"YWJj"}}"#),
         ("confluent.type.Decimal", r#""-1.20""#),
     ] {
-        let (schema, json) = (parse(&message(&format!("{of} a = 1;"))), format!(r#"{{"a":{json}}}"#));
+        let schema = parse(&message(&format!("{of} a = 1;")));
+        let json = format!(r#"{{"a":{json}}}"#);
         let payload = schema.encode(&json, None).unwrap();
         assert_eq!((schema.validate(&payload), schema.decode(&payload, 1000)), (Ok(()), Ok(json)));
     }

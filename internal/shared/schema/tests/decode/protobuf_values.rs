@@ -71,8 +71,8 @@ fn a_field_mask_is_in_camel_case_unless_that_changes_it() {
     let schema = with_field("FieldMask");
     for (path, json) in [("a_b", r#""aB""#), ("a_1", r#"{"paths":["a_1"]}"#), ("aBc", r#"{"paths":["aBc"]}"#)]
     {
-        let (payload, json) =
-            (format!("\0\x0a\x05\x0a\x03{path}").into_bytes(), format!(r#"{{"a":{json}}}"#));
+        let payload = format!("\0\x0a\x05\x0a\x03{path}").into_bytes();
+        let json = format!(r#"{{"a":{json}}}"#);
         assert_eq!(schema.decode(&payload, 100).unwrap(), json);
         assert_eq!(schema.encode(&json, None).unwrap(), payload);
     }
@@ -100,7 +100,8 @@ fn other_spellings_are_taken_only_if_the_type_holds_them() {
             Some(r#"{"@type":"/google.protobuf.Empty"}"#),
         ),
     ] {
-        let (schema, record) = (with_field(of), |it: &str| format!(r#"{{"a":{it}}}"#));
+        let schema = with_field(of);
+        let record = |it: &str| format!(r#"{{"a":{it}}}"#);
         let payload = schema.encode(&record(given), None);
         match expected {
             Some(json) => assert_eq!(schema.decode(&payload.unwrap(), 100), Ok(record(json))),

@@ -39,7 +39,8 @@ const FUNCTIONS: [(&str, RangeInclusive<usize>); 17] = [
 ];
 
 pub(super) fn checked(mut condition: Ast) -> Result<Filter, String> {
-    let (runtime, memory) = (Runtime::new(), source::BYTES_MAX * VALUE_BYTES);
+    let runtime = Runtime::new();
+    let memory = source::BYTES_MAX * VALUE_BYTES;
     let filter = Filter {
         condition: Ast::Identity { offset: 0 },
         runtime,

@@ -76,7 +76,8 @@ impl Filter {
         let used = FIELDS.iter().filter(|(_, field)| self.fields.contains(field));
         let fields = used.map(|(name, field)| Some(((*name).into(), tree.field(*field, record)?.into())));
         fields.collect::<Option<_>>().is_some_and(|fields| {
-            let (root, mut context) = (Rcvar::new(Variable::Object(fields)), Context::new("", &self.runtime));
+            let root = Rcvar::new(Variable::Object(fields));
+            let mut context = Context::new("", &self.runtime);
             interpret(&root, &self.condition, &mut context).is_ok_and(|it| it.is_truthy())
         })
     }
@@ -149,7 +150,8 @@ impl<H: Host> Tree<'_, H> {
 
     fn json(&mut self, bytes: &[u8]) -> Option<serde_json::Result<Variable>> {
         let count = |wanted| memchr::memchr_iter(wanted, bytes).count();
-        let (values, objects) = (count(b',') + count(b'['), count(b'{'));
+        let values = count(b',') + count(b'[');
+        let objects = count(b'{');
         self.take(2 * bytes.len() + VALUE_BYTES * values + (VALUE_BYTES + OBJECT_BYTES) * objects)?;
         Some(serde_json::from_slice(bytes))
     }

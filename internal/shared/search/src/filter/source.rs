@@ -14,7 +14,9 @@ pub(super) fn standard(text: &str) -> Result<String, String> {
     if text.len() > BYTES_MAX {
         return Err(too_long());
     }
-    let (mut standard, mut rest, mut openers) = (String::new(), text, 0);
+    let mut standard = String::new();
+    let mut rest = text;
+    let mut openers = 0;
     while let Some(first) = rest.chars().next() {
         let (token, after) = rest.split_at(token_len(first, rest));
         let before = standard.trim_end();
@@ -28,7 +30,8 @@ pub(super) fn standard(text: &str) -> Result<String, String> {
         } else {
             standard.push_str(token);
         }
-        (rest, openers) = (after, openers + usize::from("([{!&*.".contains(first)));
+        rest = after;
+        openers += usize::from("([{!&*.".contains(first));
     }
     if openers > OPENERS_MAX { Err(too_long()) } else { Ok(standard) }
 }

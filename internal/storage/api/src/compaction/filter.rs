@@ -82,7 +82,8 @@ mod tests {
                 workers.dedicated(16 << 20).recompress(&plain, Compression::Lz4.into()).unwrap(),
             )
             .unwrap();
-            let (mut filter, mut seen) = (RecordFilter::new(&workers, 1 << 20), Vec::new());
+            let mut filter = RecordFilter::new(&workers, 1 << 20);
+            let mut seen = Vec::new();
             filter.for_each(&batch, &mut |record| seen.push((record.offset.0, workers.used()))).unwrap();
             assert_eq!((seen, workers.used()), (vec![(0, 0), (1, used), (2, used)], 0));
             let kept = filter.retain(&batch, &[false, true, true], None).unwrap();

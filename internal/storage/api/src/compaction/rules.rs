@@ -140,7 +140,8 @@ impl CompactionRules {
 
     /// Fills `kept`. Returns whether a tombstone stays.
     fn choose_records(&mut self, batch: &RecordBatch, is_expired: bool) -> Result<bool, UnreadableBatch> {
-        let (header, mut has_tombstone) = (batch.header(), false);
+        let header = batch.header();
+        let mut has_tombstone = false;
         // This saves decompressing most batches of a log with few keys.
         if (header.base_offset.0..header.next_offset().0)
             .all(|offset| self.keys.is_known_replaced(Offset(offset)))

@@ -43,7 +43,8 @@ mod tests {
 
     #[test]
     fn an_empty_marker_ends_an_aborted_transaction() {
-        let (data, marker) = (0x10, 0x30);
+        let data = 0x10;
+        let marker = 0x30;
         let mut visibility = BatchVisibility::new(Offset(0), vec![(Offset(0), ProducerId(7))]);
         let shown = [(0, data, 1), (1, marker, 0), (2, data, 1)].map(|(offset, attributes, record_count)| {
             let empty = BatchHeader::empty(Offset(offset), 1, LeaderEpoch(0));

@@ -56,7 +56,8 @@ impl Conditions {
 
     /// Begins a case, or renews the one with the same subject.
     pub fn raise(&self, cause: &'static Cause, mut case: Case) {
-        let (now, mut table) = (self.clock.monotonic(), self.lock());
+        let now = self.clock.monotonic();
+        let mut table = self.lock();
         if let Some(advice) = &table.budget_advice {
             advice.complete(cause, &mut case);
         }
@@ -85,7 +86,8 @@ impl Conditions {
 
     /// Like [`set`](Self::set). `has_more` tells that there are further cases, which the caller had no space for.
     pub fn set_some(&self, cause: &'static Cause, mut cases: Vec<Case>, has_more: bool) {
-        let (now, mut table) = (self.clock.monotonic(), self.lock());
+        let now = self.clock.monotonic();
+        let mut table = self.lock();
         if let Some(advice) = &table.budget_advice {
             cases.iter_mut().for_each(|case| advice.complete(cause, case));
         }
@@ -99,7 +101,8 @@ impl Conditions {
 
     /// Every cause that was raised, cleared or measured since the start.
     pub fn all(&self) -> Vec<Condition> {
-        let (now, mut table) = (self.clock.monotonic(), self.lock());
+        let now = self.clock.monotonic();
+        let mut table = self.lock();
         let mut all = Vec::from_iter(table.rows.iter_mut().map(|row| row.at(now)));
         table.included.iter().for_each(|earlier| all.append(&mut earlier.all()));
         all

@@ -94,7 +94,8 @@ impl Row {
         let Condition { cause, cases, .. } = &mut self.condition;
         let at = cases.iter().position(|open| open.case.subject == case.subject).unwrap_or(cases.len());
         if let Some(open) = cases.get_mut(at) {
-            (open.case, open.last_raised) = (case, now);
+            open.case = case;
+            open.last_raised = now;
         } else {
             let wanted = fingerprint(&case.subject);
             let earlier = self.left_out.extract_if(.., |it| it.fingerprint == wanted).next();
@@ -121,7 +122,8 @@ impl Row {
         for case in cases {
             let at = *places.entry(case.subject.clone()).or_insert(listed.len());
             if let Some(open) = listed.get_mut(at) {
-                (open.case, open.last_raised) = (case, now);
+                open.case = case;
+                open.last_raised = now;
             } else {
                 let earlier = earlier.remove(&fingerprint(&case.subject));
                 listed.push(OpenCase::new(case, earlier, now));
@@ -183,7 +185,9 @@ impl Row {
             true => by_importance(&Vec::from_iter(cases.iter().map(weight))),
             false => Vec::from_iter(0..cases.len()),
         };
-        let (mut stays, mut bytes, mut excess) = (vec![false; cases.len()], 0, Vec::new());
+        let mut stays = vec![false; cases.len()];
+        let mut bytes = 0;
+        let mut excess = Vec::new();
         for (place, at) in order.into_iter().enumerate() {
             let OpenCase { ref case, began, last_raised, logged } = cases[at];
             stays[at] = place < CASES_MAX && bytes < BYTES_MAX;
@@ -225,7 +229,8 @@ impl LineLimit {
     /// Returns whether the limit has allowed the line.
     fn log(&mut self, cause: &Cause, case: &Case, now: Duration) -> bool {
         if now >= self.until {
-            (self.until, self.written) = (now + LOG_INTERVAL, 0);
+            self.until = now + LOG_INTERVAL;
+            self.written = 0;
         }
         if self.written == LINES_MAX {
             self.suppressed += 1;
@@ -233,7 +238,8 @@ impl LineLimit {
         }
         self.written += 1;
         let suppressed = Some(mem::take(&mut self.suppressed)).filter(|count| *count > 0);
-        let (condition, line) = (cause.code, log_line(cause, case));
+        let condition = cause.code;
+        let line = log_line(cause, case);
         match cause.severity {
             Severity::Note => tracing::info!(%condition, suppressed, "{line}"),
             Severity::Warning => tracing::warn!(%condition, suppressed, "{line}"),

@@ -78,7 +78,8 @@ fn clients_cannot_make_the_table_large() {
 #[test]
 fn a_full_list_takes_a_new_case_and_keeps_a_large_one() {
     for is_measured in [false, true] {
-        let ((clock, table), mut all) = (table(), Vec::new());
+        let (clock, table) = table();
+        let mut all = Vec::new();
         let mut begin = |subject: &str, size| {
             clock.advance(Duration::from_millis(1));
             all.push(Case::new(subject, &"").with_size(size));

@@ -333,7 +333,8 @@ impl Producers {
             if let Some(producer) = self.known.get_mut(&key) {
                 self.by_last_write.insert(producer.written, key);
                 if header.producer_epoch > producer.epoch {
-                    (producer.epoch, producer.count) = (header.producer_epoch, 0);
+                    producer.epoch = header.producer_epoch;
+                    producer.count = 0;
                 }
             }
         } else if header.is_transactional() {
@@ -478,8 +479,8 @@ mod tests {
 
     #[test]
     fn a_producer_stays_while_its_transaction_is_open() {
-        let (mut producers, open) =
-            (Producers::new(1), BatchHeader { attributes: 0x10, ..header(1, 0, 0, 1) });
+        let mut producers = Producers::new(1);
+        let open = BatchHeader { attributes: 0x10, ..header(1, 0, 0, 1) };
         let _ = write(&mut producers, &open, 0);
         producers.follow_transaction(LOG, &open);
         assert_eq!(producers.check(LOG, &header(1, 0, 1, 1)), Err(AppendError::InTransaction));
@@ -568,7 +569,8 @@ mod tests {
     /// The table has the size that the smallest budget gives it. One producer loses its connection, and the others go on.
     #[test]
     fn a_late_retry_is_recognised_beside_24_producers_on_1000_partitions() {
-        let (mut producers, mut forgotten) = (Producers::new((4 << 20) / PRODUCER_BYTES), 0);
+        let mut producers = Producers::new((4 << 20) / PRODUCER_BYTES);
+        let mut forgotten = 0;
         for (sequence, id) in (0..4).flat_map(|sequence| (0..24).map(move |id| (sequence, id))) {
             let header = header(id, 0, sequence, 1);
             for log in (0..1000).filter(|_| id > 0 || sequence == 0) {
@@ -578,7 +580,8 @@ mod tests {
         }
         assert_eq!(forgotten, 0);
         assert!(producers.bytes() <= 4 << 20);
-        let (first, second) = (header(0, 0, 0, 1), header(0, 0, 1, 1));
+        let first = header(0, 0, 0, 1);
+        let second = header(0, 0, 1, 1);
         for log in (0..1000).map(LogId) {
             let duplicate = Ok(Sequenced::Duplicate { base_offset: Offset(0), append_time: None });
             assert_eq!(producers.check(log, &first), duplicate);

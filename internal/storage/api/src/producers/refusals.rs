@@ -45,7 +45,9 @@ struct Refusal {
 impl Refusal {
     /// The error for a batch behind this one.
     fn error_for(&self, header: &BatchHeader) -> AppendError {
-        let (producer, expected, got) = (header.producer_id.0, self.sender.1, header.base_sequence);
+        let producer = header.producer_id.0;
+        let expected = self.sender.1;
+        let got = header.base_sequence;
         self.error.clone().unwrap_or(AppendError::OutOfOrderSequence { producer, expected, got })
     }
 }

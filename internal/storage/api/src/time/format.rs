@@ -37,9 +37,12 @@ pub(super) fn decode(bytes: &[u8]) -> Option<StoredTime> {
     let rest = &mut content.strip_prefix(HEAD).filter(|_| crc == crc32c::crc32c(content).to_le_bytes())?;
     let number =
         |rest: &mut &[u8], min| rest.try_get_i64_le().ok().filter(|it| (min..=TIME_MAX).contains(it));
-    let (time, was_behind, mut jumps) = (number(rest, -TIME_MAX)?, rest.try_get_u8().ok()? != 0, Vec::new());
+    let time = number(rest, -TIME_MAX)?;
+    let was_behind = rest.try_get_u8().ok()? != 0;
+    let mut jumps = Vec::new();
     for _ in 0..rest.try_get_u8().ok()? {
-        let (size, until) = (number(rest, 0)?, number(rest, -TIME_MAX)?);
+        let size = number(rest, 0)?;
+        let until = number(rest, -TIME_MAX)?;
         let [is_downtime, trust] = rest.try_get_u16().ok()?.to_be_bytes();
         let trust = *[Trust::Unexplained, Trust::Likely, Trust::Confirmed, Trust::Presumed]
             .get(usize::from(trust))?;

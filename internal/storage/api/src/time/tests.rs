@@ -51,7 +51,8 @@ impl Run {
 fn a_boot_far_ahead_ages_nothing_until_the_clock_is_back() {
     let run = Run::at(BEGIN).restart(DECADE).restart(0);
     run.pass(DAY);
-    let (judge, right) = (&run.judge, TimestampMs(BEGIN + DAY));
+    let judge = &run.judge;
+    let right = TimestampMs(BEGIN + DAY);
     assert_eq!(
         (run.deletes(BEGIN, WEEK), &*run.codes(), judge.is_confirmed()),
         (false, "clock-ahead", false)
@@ -154,7 +155,8 @@ fn timestamps_of_a_clock_that_was_behind_survive_its_correction() {
     let booted = Run::at(BEGIN - 30 * DAY).restart(30 * DAY - BEGIN).restart(0);
     assert_eq!((booted.judge.wall().0, &*booted.codes()), (BEGIN - 30 * DAY, "clock-behind"));
     for run in [Run::at(0), set_back, booted] {
-        let (stamp, step) = (run.judge.wall().0, BEGIN - run.clock.wall().0);
+        let stamp = run.judge.wall().0;
+        let step = BEGIN - run.clock.wall().0;
         let restarted = run.restart(step);
         run.set(step);
         for run in [run, restarted] {
@@ -252,8 +254,8 @@ fn damage_to_the_state_is_noticed() {
 
 #[test]
 fn any_state_with_a_valid_crc_is_refused_or_usable() {
-    let (random, original) =
-        (SeededRandom::new(1), Run::at(BEGIN).restart(DECADE).restart(WEEK).judge.to_stored());
+    let random = SeededRandom::new(1);
+    let original = Run::at(BEGIN).restart(DECADE).restart(WEEK).judge.to_stored();
     let number = || random.next_u64().cast_signed() >> (random.next_u64() % 64);
     for _ in 0..5000 {
         let mut bytes = original[..STORED_TIME_BYTES - 4].to_vec();

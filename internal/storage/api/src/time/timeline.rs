@@ -94,7 +94,8 @@ pub(super) struct Timeline {
 
 impl Timeline {
     pub(super) fn new(uptime: i64, shown: i64) -> Self {
-        let (uptime, shown) = (bounded(uptime), bounded(shown));
+        let uptime = bounded(uptime);
+        let shown = bounded(shown);
         Self { uptime, started: uptime, shown, zero: shown - uptime, ..Self::default() }
     }
 
@@ -134,8 +135,10 @@ impl Timeline {
 
     /// Takes a new reading of both clocks.
     pub(super) fn advance(&mut self, uptime: i64, shown: i64) {
-        (self.uptime, self.shown) = (bounded(uptime), bounded(shown));
-        let (before, step) = (self.now(), self.shown - self.now());
+        self.uptime = bounded(uptime);
+        self.shown = bounded(shown);
+        let before = self.now();
+        let step = self.shown - self.now();
         if self.ignores_clock && step < -TOLERANCE {
             return;
         }
@@ -204,7 +207,8 @@ impl Timeline {
         for jump in self.jumps.iter_mut().rev().filter(|jump| jump.is_open()) {
             // Renewing for an hour keeps the writes rare.
             if jump.explains(lag) && jump.until <= self.uptime + MINUTE {
-                (jump.until, self.store_due) = (self.uptime + HOUR, 0);
+                jump.until = self.uptime + HOUR;
+                self.store_due = 0;
                 if jump.trust == Trust::Presumed {
                     jump.trust = Trust::Unexplained;
                 }
@@ -217,7 +221,8 @@ impl Timeline {
         if self.agrees(timestamp) && is_possible(timestamp) {
             self.accept_earlier_time();
             for jump in self.jumps.iter_mut().filter(|jump| jump.trust == Trust::Unexplained) {
-                (jump.trust, self.store_due) = (Trust::Likely, 0);
+                jump.trust = Trust::Likely;
+                self.store_due = 0;
             }
         }
     }
@@ -241,7 +246,8 @@ impl Timeline {
         self.accept_earlier_time();
         self.jumps.retain(|jump| !jump.is_downtime);
         for jump in &mut self.jumps {
-            (jump.trust, jump.until) = (Trust::Confirmed, jump.until.min(self.uptime));
+            jump.trust = Trust::Confirmed;
+            jump.until = jump.until.min(self.uptime);
         }
         self.is_confirmed = true;
     }
@@ -269,7 +275,8 @@ impl Timeline {
 
     /// A producer has used the clock that the broker ignores. The correction of that clock must not age its records.
     fn protect_from_correction(&mut self) {
-        let (size, until) = (self.now() - self.shown, self.uptime);
+        let size = self.now() - self.shown;
+        let until = self.uptime;
         match self.jumps.last_mut().filter(|it| !it.is_open() && (it.size - size).abs() <= TOLERANCE) {
             Some(jump) => jump.until = until,
             None => self.add(Jump { size, until, is_downtime: false, trust: Trust::Confirmed }),
@@ -284,19 +291,23 @@ impl Timeline {
             self.jumps.remove(self.jumps.iter().position(|it| !self.is_suspect(it)).unwrap_or(0));
         }
         self.jumps.push(jump);
-        (self.is_confirmed, self.store_due, self.kernel_due) = (false, 0, 0);
+        self.is_confirmed = false;
+        self.store_due = 0;
+        self.kernel_due = 0;
     }
 
     /// A step back first undoes the jumps that were never confirmed.
     fn step_back(&mut self, size: i64) {
-        let (mut rest, mut ends_downtime) = (size, false);
+        let mut rest = size;
+        let mut ends_downtime = false;
         for jump in self.jumps.iter_mut().rev().filter(|jump| jump.is_open()) {
             if rest > TOLERANCE {
                 let undone = rest.min(jump.size);
-                (jump.size, jump.until) = (jump.size - undone, jump.until.min(self.uptime));
+                jump.size -= undone;
+                jump.until = jump.until.min(self.uptime);
                 // Only a step that undoes most of a downtime shows that its rest is real.
-                (rest, ends_downtime) =
-                    (rest - undone, jump.is_downtime && jump.size <= USUAL_DOWNTIME.min(undone));
+                rest -= undone;
+                ends_downtime = jump.is_downtime && jump.size <= USUAL_DOWNTIME.min(undone);
                 if ends_downtime {
                     jump.size = 0;
                 }
@@ -308,13 +319,16 @@ impl Timeline {
         }
         // The clock was ahead at the start, and now agrees with the stored time.
         self.is_confirmed = ends_downtime && rest <= TOLERANCE;
-        (self.store_due, self.kernel_due) = (0, 0);
+        self.store_due = 0;
+        self.kernel_due = 0;
     }
 
     fn accept_earlier_time(&mut self) {
         if self.is_behind() {
-            (self.zero, self.ignores_clock) = (self.shown - self.uptime, false);
-            (self.set_back.0, self.store_due) = (0, 0);
+            self.zero = self.shown - self.uptime;
+            self.ignores_clock = false;
+            self.set_back.0 = 0;
+            self.store_due = 0;
         }
     }
 

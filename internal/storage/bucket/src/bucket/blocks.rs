@@ -35,7 +35,8 @@ pub(super) fn stored_range(blocks: &Range<u64>) -> Range<u64> {
 
 /// The content of these blocks, which is shorter if the object ends there. `None` if they are damaged.
 pub(super) fn decode(key: &str, blocks: Range<u64>, stored: Bytes) -> Option<Bytes> {
-    let (mut bytes, mut len) = (Vec::from(stored), 0);
+    let mut bytes = Vec::from(stored);
+    let mut len = 0;
     for (number, start) in blocks.zip((0..).step_by(STORED_BYTES)) {
         let (block, crc) = bytes.get(start..bytes.len().min(start + STORED_BYTES))?.split_last_chunk()?;
         if checksum(key, number, block) != *crc {

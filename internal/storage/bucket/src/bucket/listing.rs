@@ -33,10 +33,13 @@ impl Iterator for Listing {
 
     fn next(&mut self) -> Option<Self::Item> {
         if self.page.as_slice().is_empty() {
-            let (prefix, after) = (self.prefix.take()?, self.after.take());
+            let prefix = self.prefix.take()?;
+            let after = self.after.take();
             let wanted = prefix.clone();
             let page = self.bucket.start(|requests| async move {
-                let (requests, wanted, after) = (&requests, &wanted, after.as_deref());
+                let requests = &requests;
+                let wanted = &wanted;
+                let after = after.as_deref();
                 let request = |token: Option<String>| async move {
                     requests
                         .send(BucketCall::List, &|| {
@@ -51,7 +54,8 @@ impl Iterator for Listing {
                 Err(error) => return Some(Err(error)),
             };
             self.prefix = (page.more != MoreKeys::None).then_some(prefix);
-            (self.after, self.page) = (page.keys.last().cloned(), page.keys.into_iter());
+            self.after = page.keys.last().cloned();
+            self.page = page.keys.into_iter();
         }
         self.page.next().map(Ok)
     }

@@ -239,7 +239,8 @@ impl Bucket {
     /// A handle that can be cancelled without this one.
     #[must_use]
     pub fn child(&self) -> Self {
-        let (parent, changes) = (Some(self.cancellation.clone()), self.cancellation.changes.clone());
+        let parent = Some(self.cancellation.clone());
+        let changes = self.cancellation.changes.clone();
         Self {
             cancellation: Arc::new(Cancellation { parent, changes, ..Cancellation::default() }),
             ..self.clone()
@@ -333,7 +334,8 @@ impl Bucket {
 
     /// Creates a small object without checksums. It overwrites if the store has no other way and the operator accepts that.
     pub(crate) fn create_plain(&self, key: &str, bytes: Bytes) -> Result<Creation, BucketError> {
-        let (key, may_overwrite) = (key.to_owned(), self.trusts_create());
+        let key = key.to_owned();
+        let may_overwrite = self.trusts_create();
         self.start(|requests| async move {
             let creation =
                 requests.send(BucketCall::Put, &|| requests.objects.create(&key, bytes.clone())).await?;
@@ -367,7 +369,8 @@ impl Bucket {
     }
 
     fn spawn<T: Send + 'static>(&self, call: BoxFuture<Result<T, BucketError>>) -> Pending<T> {
-        let (cancellation, limit) = (self.cancellation.clone(), self.time_limit);
+        let cancellation = self.cancellation.clone();
+        let limit = self.time_limit;
         let task = self.shared.runtime.spawn(async move {
             tokio::select! {
                 biased;

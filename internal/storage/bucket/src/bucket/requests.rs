@@ -107,14 +107,17 @@ impl Requests {
         attempt: Attempt<'_, '_, T>,
         moved_bytes: &(dyn Fn(&T) -> usize + Sync),
     ) -> Result<T, BucketError> {
-        let (measured, first_began) = (&*self.measured, Instant::now());
+        let measured = &*self.measured;
+        let first_began = Instant::now();
         let _running = Counted::new(&measured.running, 1);
         let mut work_time =
             if kind.moves_bytes() { self.speed(kind).time_limit(bytes_max) } else { KEYS_TIME };
-        let (mut pauses, mut has_waited) = (PAUSES.into_iter(), None::<&OutageReport>);
+        let mut pauses = PAUSES.into_iter();
+        let mut has_waited = None::<&OutageReport>;
         loop {
             measured.calls.lock()[kind as usize].requests += 1;
-            let (began, patience) = (Instant::now(), (PATIENCE + work_time).min(PATIENCE_MAX));
+            let began = Instant::now();
+            let patience = (PATIENCE + work_time).min(PATIENCE_MAX);
             let result = timeout(patience, attempt()).await;
             let is_busy = matches!(&result, Ok(Err(error)) if (self.is_busy)(error));
             let why = match result {

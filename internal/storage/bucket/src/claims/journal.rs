@@ -102,7 +102,9 @@ impl Journal<'_> {
     /// `None` unless this directory has taken or restored the last cut of the chain, and no line is missing.
     pub(crate) fn copied_logs(self, chain: &Chain) -> Option<CopiedLogs> {
         let positions: HashMap<_, _> = chain.all_cuts().map(|cut| (cut.id, cut.time)).zip(0..).collect();
-        let (text, mut ends, mut last) = (self.read(), HashMap::new(), None);
+        let text = self.read();
+        let mut ends = HashMap::new();
+        let mut last = None;
         for line in lines(&text).filter_map(CutLine::parse) {
             let Some(&position) = positions.get(&(line.id, line.time)) else { continue };
             if line.has_all_logs {

@@ -327,11 +327,13 @@ fn compare_history(
 ) -> Result<(Note, u64), ClaimError> {
     check_kind(bucket)?;
     let mut is_missing = note.has_claim() && !has_own(&note, bucket)?;
-    let (newest, url) = (Newest::find(bucket)?, bucket.url().to_owned());
+    let newest = Newest::find(bucket)?;
+    let url = bucket.url().to_owned();
     let is_own = |number, token| stored::find(bucket, number, token).map(|found| found == Found::Own);
     if newest.number() > note.claim {
         if is_own(newest.number(), note.pending_token)? {
-            (note, is_missing) = (note.with_pending_as(newest.number()), false);
+            note = note.with_pending_as(newest.number());
+            is_missing = false;
         } else if !note.has_claim() || !is_own(note.claim + 1, note.announcement_token())? {
             return Err(taken(&note, bucket));
         } else if newest.number() > note.claim + 1 {

@@ -47,7 +47,8 @@ pub fn take_back(disk: &dyn Disk, dir: &Path) -> Result<String, ClaimError> {
 }
 
 fn lock_claimed(disk: &dyn Disk, dir: &Path) -> Result<(DirLock, Note), ClaimError> {
-    let (lock, note) = (lock_data(dir)?, Note::read(disk, dir)?);
+    let lock = lock_data(dir)?;
+    let note = Note::read(disk, dir)?;
     if note.has_claim() { Ok((lock, note)) } else { Err(ClaimError::NoBucket { dir: dir.into() }) }
 }
 

@@ -94,7 +94,8 @@ pub(super) fn run(shared: &Shared, (environment, dir): &(Environment, PathBuf)) 
         Handover::Offered(..) | Handover::Taken => false,
         Handover::Done(_) => true,
     };
-    let (mut survey, mut pause) = (Survey::new(shared, claim), Duration::ZERO);
+    let mut survey = Survey::new(shared, claim);
+    let mut pause = Duration::ZERO;
     while shared.wait(pause, &has_work).is_some() {
         survey.step();
         maker.step();
@@ -122,7 +123,8 @@ impl BaseMaker<'_> {
         if matches!(state.handover, Handover::Offered(..) | Handover::Taken) {
             return;
         }
-        let (handover, request) = (mem::take(&mut state.handover), state.bases.asked);
+        let handover = mem::take(&mut state.handover);
+        let request = state.bases.asked;
         drop(state);
         if let Handover::Done(base) = handover {
             let outcome = base.and_then(|base| self.complete(base).map_err(|error| error.to_string()));
@@ -137,7 +139,8 @@ impl BaseMaker<'_> {
     }
 
     fn is_due(&mut self) -> bool {
-        let (Shared { options, pieces, .. }, now) = (self.shared, self.shared.now());
+        let Shared { options, pieces, .. } = self.shared;
+        let now = self.shared.now();
         let CopierState { chain, has_base, is_reachable, do_cuts_fail, lacks_objects, .. } =
             *self.shared.state.lock();
         let waited = now - self.checked_at;
@@ -192,7 +195,9 @@ impl BaseMaker<'_> {
 
     /// Each base repeats the pages since the whole database. A new one is uploaded when these have cost as much.
     fn whole_state(&mut self) -> Result<WholeState, CopyError> {
-        let (capture, now, claim) = (&self.shared.capture, self.shared.now(), self.claim.number());
+        let capture = &self.shared.capture;
+        let now = self.shared.now();
+        let claim = self.claim.number();
         if self.shared.state.lock().lacks_objects
             || self.state.as_ref().is_some_and(|it| it.whole.claim != claim)
         {
@@ -221,7 +226,8 @@ impl BaseMaker<'_> {
 
     /// The cutter has confirmed this base.
     fn complete(&mut self, base: Base) -> Result<(), CopyError> {
-        let (Shared { pieces, conditions, .. }, number) = (self.shared, base.catalog);
+        let Shared { pieces, conditions, .. } = self.shared;
+        let number = base.catalog;
         self.unhealed_since = None;
         if let Some(what) = pieces.take_given_up() {
             let before = show_time(TimestampMs(base.cut.time.0 - 1));
@@ -247,7 +253,8 @@ impl BaseMaker<'_> {
         };
         self.shared.report("uploading files", failure.as_ref());
         self.shared.change(|state| {
-            (state.is_base_running, state.do_bases_fail) = (false, failure.is_some());
+            state.is_base_running = false;
+            state.do_bases_fail = failure.is_some();
             state.lacks_objects &= failure.is_some();
             state.bases.answer(self.request, failure);
         });

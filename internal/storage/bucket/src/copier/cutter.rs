@@ -89,7 +89,8 @@ pub(super) fn run(shared: &Shared, directory: &(Environment, PathBuf)) {
     let has_work = |it: &mut CopierState| {
         it.is_cut_due || it.cuts.is_pending() || matches!(it.handover, Handover::Offered(..))
     };
-    let (mut pause, mut must_announce) = (Duration::ZERO, shared.options.waits_for_clones);
+    let mut pause = Duration::ZERO;
+    let mut must_announce = shared.options.waits_for_clones;
     while let Some(request) = wait_for_step(shared, pause, &has_work) {
         let began = shared.now();
         let claim = shared.claim.get().map_or_else(|| take_claim(shared, directory, &mut must_announce), Ok);
@@ -297,7 +298,8 @@ impl Cutter<'_> {
 
     /// Takes a moment, and uploads its parts.
     fn write(&mut self, claim: &Claim, origin: Origin<'_>) -> Result<Head, CopyError> {
-        let (shared, mut hole) = (self.shared, None);
+        let shared = self.shared;
+        let mut hole = None;
         let mut stream = StreamWriter::new(&shared.bucket, PARTS, claim.number(), &mut self.parts);
         let ends = |log| match origin {
             Origin::LastCut => Offset::ZERO,
@@ -335,13 +337,15 @@ impl Cutter<'_> {
             // An earlier cut may have these batches. The next attempt finds them in its files, and heals them.
             return Err(CaptureError::Failed(format!("{hole} are damaged")).into());
         }
-        let (cut_bytes, mut deleted) =
-            (stream.bytes(), shared.pieces.catalog().deletions(deletions::TOPICS_MAX)?);
+        let cut_bytes = stream.bytes();
+        let mut deleted = shared.pieces.catalog().deletions(deletions::TOPICS_MAX)?;
         deleted.retain(|topic| !moment.is_earlier || topic.time < moment.time);
         let (parts, bytes) = stream.finish_with_head()?;
         let last = shared.state.lock().last.filter(|(id, _)| id.claim == claim.number());
         let id = CutId { claim: claim.number(), number: last.map_or(1, |(id, _)| id.number + 1) };
-        let (cut, mut base, mut link) = (Cut { id, time: moment.time, parts }, None, None);
+        let cut = Cut { id, time: moment.time, parts };
+        let mut base = None;
+        let mut link = None;
         match origin {
             Origin::LastCut => {}
             Origin::Base(prepared, state) => {
@@ -395,10 +399,12 @@ impl Cutter<'_> {
         shared.change(|state| {
             state.last = Some((cut.id, cut.time));
             if let Some(base) = base {
-                (state.chain, state.has_base) = (Some(ChainSize::default()), true);
+                state.chain = Some(ChainSize::default());
+                state.has_base = true;
                 state.handover = Handover::Done(Ok(base));
             } else if link.is_some() {
-                (state.chain, state.has_base) = (Some(ChainSize::default()), false);
+                state.chain = Some(ChainSize::default());
+                state.has_base = false;
             } else if let Some(chain) = &mut state.chain {
                 *chain = ChainSize { cuts: chain.cuts + 1, bytes: chain.bytes + cut_bytes };
             }
@@ -421,7 +427,8 @@ impl Cutter<'_> {
                 }
                 _ => {}
             }
-            (state.is_reachable, state.do_cuts_fail) = (is_reachable, failure.is_some());
+            state.is_reachable = is_reachable;
+            state.do_cuts_fail = failure.is_some();
             state.is_cut_due = false;
             if let Some(request) = request {
                 state.cuts.answer(request, failure);

@@ -70,7 +70,8 @@ impl<'a> History<'a> {
     }
 
     fn list_bases(&mut self, last_claim: u64) -> Result<(), CopyError> {
-        let (mut bases, now) = (cuts::bases(&self.shared.bucket)?, self.shared.now());
+        let mut bases = cuts::bases(&self.shared.bucket)?;
+        let now = self.shared.now();
         // A head that has arrived too late must not let the base of the newest cuts expire.
         match Chain::find(&self.shared.bucket, Target::Newest) {
             Ok(newest) => bases.retain(|base| base.cut.id <= newest.base.cut.id),
@@ -94,7 +95,9 @@ impl<'a> History<'a> {
 
     fn count_expired(&self, history: Duration) -> Option<usize> {
         let time = &self.shared.time;
-        let (now, wall, mut expired) = (time.monotonic(), time.wall(), None);
+        let now = time.monotonic();
+        let wall = time.wall();
+        let mut expired = None;
         // After an hour, `TimeJudge` accepts a downtime of a few days. If the clock is ahead instead, that would cost the whole history.
         let trusted = time.now_for_age(history).0.min(wall.0 - self.shared.doubt_at_start);
         let old = trusted.saturating_sub(history.as_millis().try_into().unwrap_or(i64::MAX));
@@ -110,7 +113,8 @@ impl<'a> History<'a> {
     }
 
     fn delete_before(&self, oldest: &Base) -> Result<(), CopyError> {
-        let (bucket, catalog) = (&self.shared.bucket, self.shared.pieces.catalog());
+        let bucket = &self.shared.bucket;
+        let catalog = self.shared.pieces.catalog();
         let CutId { claim, number } = oldest.cut.id;
         self.claim.confirm()?;
         self.delete_while(BASES, Some(&oldest.key()), &|id| id > (!claim, !number))?;
@@ -142,7 +146,8 @@ impl<'a> History<'a> {
         after: Option<&str>,
         is_expired: &dyn Fn((u64, u64)) -> bool,
     ) -> Result<(), BucketError> {
-        let (bucket, mut expired) = (&self.shared.bucket, Vec::new());
+        let bucket = &self.shared.bucket;
+        let mut expired = Vec::new();
         for key in bucket.list(folder, after) {
             let key = key?;
             let Some(&[claim, number, ..]) = keys::numbers(folder, &key).as_deref() else { continue };

@@ -70,7 +70,8 @@ impl Copier {
         lease: Option<Lease>,
         options: &CopyOptions,
     ) -> io::Result<Arc<Self>> {
-        let (own_bucket, time) = (bucket.child(), storage.logs().time().clone());
+        let own_bucket = bucket.child();
+        let time = storage.logs().time().clone();
         let bases_bucket = own_bucket.child();
         let shared = Arc::new(Shared {
             options: options.clone(),

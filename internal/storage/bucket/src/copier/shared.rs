@@ -203,7 +203,8 @@ impl Requests {
 
     pub(super) fn answer(&mut self, number: u64, failure: Option<String>) {
         if number > self.answered {
-            (self.answered, self.failure) = (number, failure);
+            self.answered = number;
+            self.failure = failure;
         }
     }
 }
@@ -236,7 +237,8 @@ impl Shared {
 
     /// Whether cuts must pause. A link that cannot carry each record twice would otherwise never finish the running base.
     pub(super) fn waits_for_base(&self) -> bool {
-        let (is_far_behind, state) = (self.is_far_behind(), self.state.lock());
+        let is_far_behind = self.is_far_behind();
+        let state = self.state.lock();
         let yields = state.is_base_running && !state.do_bases_fail && !state.cuts.is_pending();
         state.chain.is_none() || is_far_behind && yields
     }

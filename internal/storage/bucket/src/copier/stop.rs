@@ -30,7 +30,8 @@ struct LastCopy<'a> {
 pub(super) fn copy_last_changes(shared: &Shared) -> Result<(), String> {
     // A supervisor may kill the process during the upload. The state database is always durable.
     shared.capture.sync_wal().map_err(|error| error.to_string())?;
-    let (began, uploaded_bytes) = (shared.now(), uploaded_bytes(shared));
+    let began = shared.now();
+    let uploaded_bytes = uploaded_bytes(shared);
     let mut copy =
         LastCopy { shared, began, uploaded_bytes, progressed_at: began, failure: None, is_logged: false };
     let needs_base = || {
@@ -77,11 +78,13 @@ impl LastCopy<'_> {
         if is_done(&mut *self.shared.wait(PAUSE.min(left), is_done).ok_or("the backup has stopped")?) {
             return Ok(true);
         }
-        let (now, upload_time) = (self.shared.now(), bucket.upload_time());
+        let now = self.shared.now();
+        let upload_time = bucket.upload_time();
         let uploaded_bytes = uploaded_bytes(self.shared);
         // Without a request or a failure, the copier works on the disk.
         if uploaded_bytes > self.uploaded_bytes || (upload_time.is_none() && self.failure.is_none()) {
-            (self.uploaded_bytes, self.progressed_at) = (uploaded_bytes, now);
+            self.uploaded_bytes = uploaded_bytes;
+            self.progressed_at = now;
         }
         if now - self.progressed_at >= SILENCE_MAX + upload_time.unwrap_or_default() {
             return Err(self.failure.take().unwrap_or_else(|| "the bucket does not answer".into()));

@@ -50,7 +50,8 @@ enum Stage {
 
 impl<'a> Survey<'a> {
     pub(super) fn new(shared: &'a Shared, claim: &'a Claim) -> Self {
-        let (stage, began) = (Stage::Data(BEFORE_ALL), shared.now());
+        let stage = Stage::Data(BEFORE_ALL);
+        let began = shared.now();
         Self { shared, claim, stage, began, paused_until: began, key_file_due: began, has_found_loss: false }
     }
 
@@ -106,7 +107,8 @@ impl<'a> Survey<'a> {
 
     /// Returns the last compared object, unless all are compared.
     fn compare_data(&mut self, after: ObjectId) -> Result<Option<ObjectId>, CopyError> {
-        let (Shared { bucket, pieces, conditions, .. }, own) = (self.shared, self.claim.number());
+        let Shared { bucket, pieces, conditions, .. } = self.shared;
+        let own = self.claim.number();
         let parse = |key: String| ObjectId::parse(&key);
         let listing = bucket.list(ObjectId::PREFIX, Some(&after.key()));
         let listed = listing.filter_map(|key| key.map(parse).transpose()).take(STEP_OBJECTS);

@@ -67,7 +67,8 @@ struct Stream<'a> {
 impl Chain {
     /// The newest moment takes three requests, however long the history is.
     pub fn find(bucket: &Bucket, target: Target) -> Result<Self, ChainError> {
-        let (mut oldest, mut follows_stray) = (None, false);
+        let mut oldest = None;
+        let mut follows_stray = false;
         for base in newest_first(bucket) {
             let base = base?;
             oldest = Some(base.cut.time);
@@ -251,7 +252,8 @@ impl Chain {
     }
 
     fn streams(&self) -> impl Iterator<Item = Stream<'_>> {
-        let (base, claim) = (&self.base, self.base.cut.id.claim);
+        let base = &self.base;
+        let claim = self.base.cut.id.claim;
         let state = Stream { folder: STATE, claim, parts: base.state.clone(), head: None };
         let heads = [(base.key(), &base.cut)].into_iter().chain(self.cuts.iter().map(|cut| (cut.key(), cut)));
         let cuts = heads.map(|head| Stream {
@@ -294,7 +296,8 @@ impl Target {
 
 impl Stream<'_> {
     fn keys(&self) -> impl DoubleEndedIterator<Item = String> + use<> {
-        let (folder, claim) = (self.folder, self.claim);
+        let folder = self.folder;
+        let claim = self.claim;
         let parts = self.parts.clone().map(move |number| key(folder, claim, number, &[]));
         parts.chain(self.head.as_ref().map(|(key, _)| key.clone()))
     }

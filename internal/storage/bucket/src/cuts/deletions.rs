@@ -21,7 +21,8 @@ pub fn deleted_topics(bucket: &Bucket) -> Result<Vec<DeletedTopic>, BucketError>
     let Some(oldest) = bases(bucket)?.first().map(|base| base.cut.time) else { return Ok(Vec::new()) };
     let mut keys = bucket.list(DELETED, None).collect::<Result<Vec<_>, _>>()?;
     keys.retain(|key| numbers(DELETED, key).is_some());
-    let (mut topics, mut list) = (Vec::new(), Vec::new());
+    let mut topics = Vec::new();
+    let mut list = Vec::new();
     for chunk in bucket.read_all(keys.into_iter()) {
         match chunk {
             Ok(chunk) if list.len() <= LIST_BYTES_MAX && !chunk.is_last => {

@@ -101,7 +101,8 @@ impl<'a> Item<'a> {
 
     fn decode(frame: &'a [u8]) -> Option<Self> {
         let (mut header, bytes) = frame.split_at_checked(HEADER_BYTES)?;
-        let (kind, number) = (header.get_u8(), header.get_u64_le());
+        let kind = header.get_u8();
+        let number = header.get_u64_le();
         let offset = |at: usize| Some(Offset((&bytes[at..]).get_i64_le())).filter(|it| it.0 >= 0);
         let log = LogId(number);
         Some(match (kind, bytes.len()) {
@@ -199,7 +200,8 @@ mod tests {
 
     /// Returns the number of items.
     fn check(bytes: &[u8], chunk_bytes: usize) -> Result<usize, BucketError> {
-        let (mut decoder, mut count) = (Decoder::new("key".into()), 0);
+        let mut decoder = Decoder::new("key".into());
+        let mut count = 0;
         for chunk in bytes.chunks(chunk_bytes) {
             decoder.push::<BucketError>(chunk, &mut |item| {
                 assert_eq!(item, ITEMS[count]);

@@ -42,8 +42,8 @@ impl<'a> StreamWriter<'a> {
         claim: u64,
         parts: &'a mut PartNumbers,
     ) -> Self {
-        let (uploads, object_bytes) =
-            (bucket.uploads(), bucket.request_bytes(BucketCall::Put).max(START.len()));
+        let uploads = bucket.uploads();
+        let object_bytes = bucket.request_bytes(BucketCall::Put).max(START.len());
         let stream = Self {
             bucket,
             uploads,

@@ -87,7 +87,9 @@ impl PreparedBase {
 
 impl Pieces {
     pub fn new(storage: &LocalStorage, bucket: Bucket) -> Self {
-        let (catalog, capture, clock) = (storage.catalog(), storage.capture(), storage.logs().time().clone());
+        let catalog = storage.catalog();
+        let capture = storage.capture();
+        let clock = storage.logs().time().clone();
         let (progress, confirmed_layout) = Default::default();
         Self { bucket, catalog, files: capture.files(), capture, clock, progress, confirmed_layout }
     }
@@ -111,7 +113,8 @@ impl Pieces {
         repack::repack(&mut packer, &self.files, self.clock.wall())?;
         let (damaged, beyond_healing) = Default::default();
         let mut passes = Passes { packer, files: &self.files, compared, last_id, damaged, beyond_healing };
-        let (mut bytes_before, mut last_passes) = (u64::MAX, 0);
+        let mut bytes_before = u64::MAX;
+        let mut last_passes = 0;
         while last_passes < LAST_PASSES_MAX {
             self.files.check_folders().map_err(PiecesError::Unhealed)?;
             passes.heal(if_unhealed, given_up)?;

@@ -82,7 +82,8 @@ impl<'a> Packer<'a> {
         position: u64,
         bytes: Vec<u8>,
     ) -> Result<(), BucketError> {
-        let (len, crc) = (bytes.len() as u64, Piece::crc_of(&bytes));
+        let len = bytes.len() as u64;
+        let crc = Piece::crc_of(&bytes);
         let (object, at) = if len < self.small_bytes() {
             self.share(&bytes)?
         } else {

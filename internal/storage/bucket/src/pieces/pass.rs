@@ -49,7 +49,8 @@ impl Passes<'_> {
 
     /// Copies the groups of a snapshot. Returns `false` if some records have moved to files that it lacks, or need healing.
     pub(super) fn copy(&mut self, snapshot: &mut Snapshot) -> Result<bool, PiecesError> {
-        let (mut is_complete, mut copied) = (true, Vec::new());
+        let mut is_complete = true;
+        let mut copied = Vec::new();
         for group in snapshot.groups.drain(..) {
             let damaged_before = self.damaged.len();
             // The copies of sealed files must stay until the segments have their batches intact.
@@ -58,7 +59,8 @@ impl Passes<'_> {
             }
             let files = group.files()?;
             let was_compared = self.compared.get_mut(&group.log()).map(Option::take).is_some();
-            let (mut copies, mut digest) = (self.copies(group.log())?, Some(LocalFile::digest(&files)));
+            let mut copies = self.copies(group.log())?;
+            let mut digest = Some(LocalFile::digest(&files));
             let erased_from = first_erased(&copies, &files);
             for file in &files {
                 let copy = copies.remove(&file.name);

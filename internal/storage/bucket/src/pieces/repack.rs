@@ -29,7 +29,8 @@ pub(super) fn due_objects(catalog: &Catalog, now: TimestampMs) -> io::Result<Vec
 
 /// Moves the pieces of due objects. Those of one file end up together, and so expire together.
 pub(super) fn repack(packer: &mut Packer<'_>, files: &Files, now: TimestampMs) -> Result<(), PiecesError> {
-    let (mut objects, mut affected) = (Vec::new(), BTreeMap::new());
+    let mut objects = Vec::new();
+    let mut affected = BTreeMap::new();
     for object in due_objects(packer.catalog, now)? {
         if affected.len() < FILES_MAX {
             affected.extend(packer.catalog.files_in(object)?.into_iter().map(|file| (file.id, file)));
@@ -53,7 +54,8 @@ pub(super) fn join_last_pieces(
     file: &CatalogFile,
 ) -> Result<(), PiecesError> {
     // Files that grow together must not all be due in the same base.
-    let (count, small) = (JOINED_PIECES + file.id.0 % JOINED_PIECES, packer.small_bytes());
+    let count = JOINED_PIECES + file.id.0 % JOINED_PIECES;
+    let small = packer.small_bytes();
     let pieces = packer.catalog.pieces(file.id, file.len.saturating_sub(count * small), usize::MAX)?;
     let mut last = pieces.rsplit(|piece| piece.len >= small).next().unwrap_or_default();
     if (last.len() as u64) < count {
@@ -75,7 +77,8 @@ fn upload_again(
     pieces: &[Piece],
 ) -> Result<(), PiecesError> {
     let local = if file.is_remote { None } else { files.open(file.name) };
-    let (mut position, mut joined) = (0, Vec::new());
+    let mut position = 0;
+    let mut joined = Vec::new();
     for piece in pieces {
         let len = joined.len() as u64;
         if len > 0 && (position + len < piece.position || len + piece.len > packer.piece_bytes() as u64) {

@@ -54,7 +54,8 @@ pub fn check(
 ) -> Result<Checked, RestoreError> {
     let bucket = &patient(bucket, progress);
     let damage = find_damage(bucket)?;
-    let (bases, state_file) = (bases(bucket)?, scratch.join(UNFINISHED_STATE));
+    let bases = bases(bucket)?;
+    let state_file = scratch.join(UNFINISHED_STATE);
     let newest = bases.last().ok_or(ChainError::NoBase)?;
     let (checked, objects, reported) = Default::default();
     let mut check = BucketCheck { bucket, state_file: &state_file, report, checked, objects, reported };
@@ -185,7 +186,8 @@ impl fmt::Display for Checked {
         let Self { problems, moments, times, topics, offsets, bytes, is_encrypted } = *self;
         let counted = |count: u64, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
         if let Some((_, last)) = times {
-            let (topics, records) = (counted(topics as u64, "topic"), counted(offsets, "record"));
+            let topics = counted(topics as u64, "topic");
+            let records = counted(offsets, "record");
             writeln!(
                 f,
                 "the restore point of {} has {topics} and {records}, counted by their offsets",

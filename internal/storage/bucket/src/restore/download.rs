@@ -59,7 +59,8 @@ struct Request {
 
 impl Download<'_> {
     pub(super) fn run(mut self, files: Vec<CatalogFile>) -> Result<(), RestoreError> {
-        let (bucket, mut running) = (self.bucket, VecDeque::<Request>::new());
+        let bucket = self.bucket;
+        let mut running = VecDeque::<Request>::new();
         // No broker runs yet, so the memory of both its uploads is free.
         let memory_bytes = 2 * bucket.parallel() * bucket.object_bytes();
         let bytes_max = || memory_bytes.min(STEPS_MAX * bucket.step_bytes(BucketCall::Get)) as u64;
@@ -153,7 +154,8 @@ pub(super) fn each_piece(
     file: &CatalogFile,
     each: &mut dyn FnMut(Piece) -> Result<(), RestoreError>,
 ) -> Result<(), RestoreError> {
-    let (mut at, mut page) = (0, Vec::new().into_iter());
+    let mut at = 0;
+    let mut page = Vec::new().into_iter();
     while at < file.len && file.content.is_none() {
         if page.len() == 0 {
             page = catalog.pieces(file.id, at, PAGE).map_err(RestoreError::Catalog)?.into_iter();
@@ -175,9 +177,11 @@ fn range_of(piece: &Piece) -> Range<u64> {
 
 /// Splits a piece at the multiples of `bytes` in its object.
 fn split(piece: Piece, bytes: usize) -> impl Iterator<Item = Piece> {
-    let (Range { start, end }, step) = (range_of(&piece), bytes as u64);
+    let Range { start, end } = range_of(&piece);
+    let step = bytes as u64;
     (start / step * step..end).step_by(bytes).map(move |from| {
-        let (at, until) = (from.max(start), from.saturating_add(step).min(end));
+        let at = from.max(start);
+        let until = from.saturating_add(step).min(end);
         Piece { position: piece.position + (at - start), at, len: until - at, ..piece }
     })
 }

@@ -108,7 +108,8 @@ impl ReadTopic {
             if bytes.is_empty() {
                 break;
             }
-            let (mut rest, first) = (&bytes[..], next);
+            let mut rest = &bytes[..];
+            let first = next;
             // The last batch may be cut off.
             while let Ok(header) = BatchHeader::parse(rest)
                 && let Some((batch, after)) = rest.split_at_checked(header.length)
@@ -122,7 +123,8 @@ impl ReadTopic {
                         self.newest.max(Some(header.max_timestamp).filter(|it| *it != TimestampMs::NONE));
                 }
                 step.add(batch.len() as u64);
-                (rest, next) = (after, next.max(header.next_offset()));
+                rest = after;
+                next = next.max(header.next_offset());
             }
             if next == first {
                 return Err((next, "the batch is damaged".into()));

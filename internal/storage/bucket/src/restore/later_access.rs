@@ -114,7 +114,8 @@ impl CutAccess {
     fn download(run: &Restore<'_>, chain: &Chain) -> Result<Self, RestoreError> {
         let step =
             run.options.progress.step("reading the newest users and ACLs", chain.objects(), Unit::Objects);
-        let (file, mut mark) = (run.directory.later_state_file(), None::<Vec<u8>>);
+        let file = run.directory.later_state_file();
+        let mut mark = None::<Vec<u8>>;
         let mut chunks = run.bucket.read_all(chain.keys());
         let read = read_chain(run.bucket, chain, &mut chunks, &file, &|| step.add(1), &mut |item| {
             if let Item::File { kind: FileKind::Access, at, bytes } = item {

@@ -60,7 +60,8 @@ impl LogRanges {
     }
 
     fn apply_checkpoint(&mut self) -> io::Result<()> {
-        let (bytes, mut checkpoint) = (mem::take(&mut self.checkpoint), Checkpoint::default());
+        let bytes = mem::take(&mut self.checkpoint);
+        let mut checkpoint = Checkpoint::default();
         decode_frames(&bytes, Path::new("checkpoint"), |_, frame| checkpoint.apply(frame))
             .map_err(|error| invalid(error.to_string()))?;
         for (id, log) in checkpoint.logs.iter() {

@@ -256,8 +256,9 @@ impl<'a> Restore<'a> {
         let is_retention_paused = matches!(self.options.target, Target::At(_));
         self.write_state(&moment, is_retention_paused)?;
         moment.logs.finish().map_err(failed(self.directory.path))?;
-        let (cut, time, bytes) =
-            (moment.chain.last().id, moment.chain.last().time, self.directory.complete()?);
+        let cut = moment.chain.last().id;
+        let time = moment.chain.last().time;
+        let bytes = self.directory.complete()?;
         Ok(Restored { cut, time, topics: topics.len(), bytes, is_retention_paused, lost: losses.first })
     }
 
@@ -268,7 +269,8 @@ impl<'a> Restore<'a> {
         claim: Option<u64>,
         losses: &mut Losses,
     ) -> Result<(), RestoreError> {
-        let (dir, disk) = (self.directory.path, &*self.environment.disk);
+        let dir = self.directory.path;
+        let disk = &*self.environment.disk;
         let catalog = Catalog::of_idle(AdoptingDb::of_copy(self.directory.state_file())?);
         let all = catalog.rewind(chain.base.catalog).and_then(|()| catalog.files().collect());
         let (mut wanted, deleted) = split_off_deleted(all.map_err(RestoreError::Catalog)?, logs);
@@ -325,7 +327,9 @@ impl<'a> Restore<'a> {
 
     /// Guards against what the original has done since the moment, and writes the small files.
     fn write_state(&self, moment: &RestoredMoment, pauses_retention: bool) -> Result<(), RestoreError> {
-        let (dir, disk, state) = (self.directory.path, &*self.environment.disk, self.directory.state_file());
+        let dir = self.directory.path;
+        let disk = &*self.environment.disk;
+        let state = self.directory.state_file();
         fence_clients(&state, self.environment.clock.wall(), &|| Ok(moment.logs.open_transactions()))?;
         let db = AdoptingDb::of_copy(state.clone())?;
         db.skip_schema_ids(self.environment.clock.wall().max(moment.chain.last().time))?;

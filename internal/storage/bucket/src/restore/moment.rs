@@ -38,8 +38,11 @@ impl RestoredMoment {
         progress: &Progress,
     ) -> Result<Self, RestoreError> {
         let step = progress.step("downloading the latest changes", chain.objects(), Unit::Objects);
-        let (mut checkpoint, mut clock, mut access) = (Vec::new(), Vec::new(), None);
-        let (mut logs, mut holes) = (None, Vec::new());
+        let mut checkpoint = Vec::new();
+        let mut clock = Vec::new();
+        let mut access = None;
+        let mut logs = None;
+        let mut holes = Vec::new();
         let mut chunks = SavedChain::open(directory, &chain, bucket);
         read_chain(bucket, &chain, &mut chunks, &directory.state_file(), &|| step.add(1), &mut |item| {
             if let Item::File { kind, at, bytes } = item {

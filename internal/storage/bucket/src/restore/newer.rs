@@ -29,7 +29,8 @@ fn find(bucket: &Bucket, restored: &Cut, own_claim: Option<u64>) -> Result<Optio
     let CutId { claim, number } = restored.id;
     let base = bucket.list(BASES, None).find_map(|key| key.map(|key| Base::parse(&key)).transpose());
     let mut later = base.transpose()?.map(|base| base.cut).filter(|cut| cut.id > restored.id);
-    let (from, mut has_lost_cut) = (later.as_ref().unwrap_or(restored).id, false);
+    let from = later.as_ref().unwrap_or(restored).id;
+    let mut has_lost_cut = false;
     for key in bucket.list(CUTS, Some(&keys::key(CUTS, from.claim, from.number, &[]))) {
         let key = key?;
         later = Cut::parse(&key).filter(|cut| cut.id > from).or(later);

@@ -46,7 +46,8 @@ impl<'a> SavedChain<'a> {
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
         let file = options.open(directory.saved_chain_file()).ok();
         let seed = crc32c(format!("{} {}", bucket.url(), chain.base.key()).as_bytes());
-        let (mut position, mut saved_end) = (0, 0);
+        let mut position = 0;
+        let mut saved_end = 0;
         let mut is_saved = |key: &String| {
             while let Some(chunk) = file.as_ref().and_then(|file| read(file, &mut position, seed, key).ok()) {
                 if chunk.is_last {
@@ -101,7 +102,9 @@ fn read(file: &File, position: &mut u64, seed: u32, key: &str) -> io::Result<Chu
     let mut header = [0; HEADER_BYTES];
     file.read_exact_at(&mut header, *position)?;
     let mut header = &header[..];
-    let (expected, len, is_last) = (header.get_u32_le(), header.get_u32_le(), header.get_u8() != 0);
+    let expected = header.get_u32_le();
+    let len = header.get_u32_le();
+    let is_last = header.get_u8() != 0;
     let mut bytes = vec![0; CHUNK_BYTES_MAX.min(len as usize)];
     file.read_exact_at(&mut bytes, *position + HEADER_BYTES as u64)?;
     *position += (HEADER_BYTES + bytes.len()) as u64;

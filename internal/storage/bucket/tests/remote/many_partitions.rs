@@ -83,7 +83,8 @@ impl Tiered {
 
     /// Reads each log once, and announces the reads as a fetch does.
     fn fetch(&self, offsets: &mut [i64], max_bytes: usize) {
-        let (at_once, mut prepared) = (self.storage.capabilities().reads_at_once, 1);
+        let at_once = self.storage.capabilities().reads_at_once;
+        let mut prepared = 1;
         for (at, log) in self.logs.iter().enumerate() {
             while prepared < self.logs.len().min(at + at_once) {
                 let request = ReadRequest::new(Offset(offsets[prepared]), max_bytes);

@@ -19,7 +19,8 @@ use crate::harness::{Machine, Store, block_on, pass_seconds};
 const SHA_256: &str = "SCRAM-SHA-256";
 
 fn password(name: &str, mechanism: &str, key: u8) -> SecurityChange {
-    let (name, mechanism) = (name.into(), mechanism.into());
+    let name = name.into();
+    let mechanism = mechanism.into();
     SetUser(UserRow {
         name,
         mechanism,
@@ -81,8 +82,9 @@ fn later_removals_denies_and_passwords_apply_and_later_grants_do_not() {
         let original = machine(seed);
         let store = original.open();
         let users = ["changed", "kept", "moved", "removed"].map(|name| password(name, SHA_256, 1));
-        let (lost, last, lifted) =
-            (acl("ALLOW", "removed", "t"), acl("ALLOW", "kept", "u"), acl("DENY", "moved", "t"));
+        let lost = acl("ALLOW", "removed", "t");
+        let last = acl("ALLOW", "kept", "u");
+        let lifted = acl("DENY", "moved", "t");
         let acls = [&acl("ALLOW", "kept", "t"), &lost, &last, &lifted].map(|it| AddAcl(it.clone()));
         let target = commit(&original, &store, [users, acls].concat());
         let users = [
@@ -151,8 +153,10 @@ fn unreadable_later_changes_deny_everything() {
 #[test]
 fn a_takeover_gets_a_later_mark_and_a_removal_during_its_download() {
     simulate(1, |seed| {
-        let (original, mark) = (machine(seed), AccessMark::Secured { config: "ottla.toml".into() });
-        let (store, new) = (Arc::new(original.open()), original.other());
+        let original = machine(seed);
+        let mark = AccessMark::Secured { config: "ottla.toml".into() };
+        let store = Arc::new(original.open());
+        let new = original.other();
         let target = commit(&original, &store, vec![password("ann", SHA_256, 1)]);
         pass_seconds(1);
         block_on(store.storage.security().mark_access(mark.clone(), IfMarked::Replace)).unwrap();

@@ -31,7 +31,8 @@ fn with_any_object_missing_or_damaged_the_result_is_right_or_reported() {
         let cases = keys.iter().flat_map(|key| ["missing", "flipped", "cut"].map(|fault| (key, fault)));
         for (key, fault) in cases.step_by(sample_or_full(4, 1)) {
             println!("{key} is {fault}");
-            let (new, bytes) = (apart(&original), original.sim.object(key).unwrap());
+            let new = apart(&original);
+            let bytes = original.sim.object(key).unwrap();
             match fault {
                 "flipped" => new.sim.damage(key),
                 _ => drop(
@@ -40,8 +41,10 @@ fn with_any_object_missing_or_damaged_the_result_is_right_or_reported() {
             }
             // Nothing refers to the newest head, so its loss looks like an earlier crash.
             let expected = &moments[if key == newest_head && fault == "missing" { 2 } else { 3 }].1;
-            let (copied, is_reported) = (copy(&new, Target::Newest), !problems(&new).is_empty());
-            let (before, taken) = (new.sim.keys(), new.other().try_open(Some(Target::Newest)));
+            let copied = copy(&new, Target::Newest);
+            let is_reported = !problems(&new).is_empty();
+            let before = new.sim.keys();
+            let taken = new.other().try_open(Some(Target::Newest));
             match copied {
                 Err(error) => {
                     assert!(error.is_damage() && is_reported && taken.is_err(), "{error}");

@@ -15,7 +15,8 @@ use super::{
 fn each_stored_format_restores_the_same_moments_as_the_present_one() {
     let expected = fill(&machine(1).open());
     for version in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden")).unwrap() {
-        let (old, root) = (machine(1), version.unwrap().path());
+        let old = machine(1);
+        let root = version.unwrap().path();
         load(&old.sim, &root, &root);
         assert_eq!(problems(&old), [""; 0]);
         let (first_run, linked): (Vec<_>, Vec<_>) =

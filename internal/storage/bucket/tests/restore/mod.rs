@@ -43,7 +43,8 @@ fn take_over(new: &Machine, target: Target, approve: Option<Approval>) -> Result
 }
 
 fn problems(machine: &Machine) -> Vec<String> {
-    let (mut found, scratch) = (Vec::new(), tempfile::tempdir().unwrap());
+    let mut found = Vec::new();
+    let scratch = tempfile::tempdir().unwrap();
     restore::check(&machine.bucket(), scratch.path(), &Progress::default(), &mut |it| found.push(it.into()))
         .unwrap();
     found
@@ -127,7 +128,8 @@ fn a_takeover_needs_no_data_object_and_replays_nothing() {
 fn the_directories_of_restored_batches_can_be_rebuilt() {
     simulate(1, |seed| {
         let original = machine(seed);
-        let ((_, expected), new) = (fill(&original.open()).pop().unwrap(), original.other());
+        let (_, expected) = fill(&original.open()).pop().unwrap();
+        let new = original.other();
         copy(&new, Target::Newest).unwrap();
         let files = fs::read_dir(new.path().join("wal")).unwrap().map(|entry| entry.unwrap().path());
         fs::remove_file(files.filter(|path| path.extension().unwrap() == "directory").max().unwrap())
@@ -140,7 +142,8 @@ fn the_directories_of_restored_batches_can_be_rebuilt() {
 fn a_takeover_gets_the_cuts_that_were_confirmed_during_its_download() {
     simulate(1, |seed| {
         let original = machine(seed);
-        let (store, new) = (Arc::new(original.open()), original.other());
+        let store = Arc::new(original.open());
+        let new = original.other();
         fill(&store);
         let running = store.clone();
         let write_more = move |_: Option<&AccessMark>| {
@@ -155,8 +158,10 @@ fn a_takeover_gets_the_cuts_that_were_confirmed_during_its_download() {
 #[test]
 fn a_refused_takeover_leaves_the_running_broker_alone_and_secured_data_stays_secured() {
     simulate(1, |seed| {
-        let (original, mark) = (machine(seed), AccessMark::Secured { config: "ottla.toml".into() });
-        let (store, new) = (original.open(), original.other());
+        let original = machine(seed);
+        let mark = AccessMark::Secured { config: "ottla.toml".into() };
+        let store = original.open();
+        let new = original.other();
         block_on(store.storage.security().mark_access(mark.clone(), IfMarked::Replace)).unwrap();
         store.cut();
         let refused = take_over(&new, Target::Newest, Some(Arc::new(|mark| Err(format!("{mark:?}")))));
@@ -197,8 +202,10 @@ fn going_back_in_time_pauses_retention_and_can_be_undone() {
 #[test]
 fn an_open_transaction_is_aborted_and_its_producer_is_fenced() {
     simulate(1, |seed| {
-        let (original, producer) = (machine(seed), ProducerInstance::new(3, 0));
-        let (store, new) = (original.open(), original.other());
+        let original = machine(seed);
+        let producer = ProducerInstance::new(3, 0);
+        let store = original.open();
+        let new = original.other();
         let row = TransactionRow {
             id: "open".into(),
             producer,
@@ -213,7 +220,8 @@ fn an_open_transaction_is_aborted_and_its_producer_is_fenced() {
         block_on(store.storage.groups().change_transaction(change)).unwrap();
         fill(&store);
         take_over(&new, Target::Newest, None).unwrap();
-        let (db, mut rows) = (ReadOnlyStateDb::open(&new.path().join("state.db")).unwrap(), Vec::new());
+        let db = ReadOnlyStateDb::open(&new.path().join("state.db")).unwrap();
+        let mut rows = Vec::new();
         db.transactions::<StateError>(|part| {
             if let TransactionPart::Id(row) = part {
                 rows.push((

@@ -37,7 +37,8 @@ fn later_heads_are_evidence_even_after_a_gap() {
     simulate(1, |seed| {
         let machine = Machine::new(seed);
         let store = machine.open();
-        let (log, first) = (store.create(1), store.cut());
+        let log = store.create(1);
+        let first = store.cut();
         let write = || (store.append(log, "a"), store.cut()).1;
         check(&machine, Target::Newest, None);
         lose(&machine, || _ = write(), |_| true);
@@ -99,7 +100,8 @@ fn only_the_last_restore_point_of_a_clean_stop_is_complete() {
             RestoreNote::read(new.path()).unwrap().unwrap().stopped.is_some()
         };
         let store = machine.open();
-        let (log, first) = (store.create(1), store.cut());
+        let log = store.create(1);
+        let first = store.cut();
         assert!(!has_stop(Target::Newest));
         store.append(log, "a");
         store.close();

@@ -74,7 +74,8 @@ pub fn seen(store: &Store) -> Result<Seen, ReadError> {
     let logs =
         topics.iter().filter(|topic| topic.state == TopicState::Live).map(|topic| store.log(topic.logs[0]));
     logs.map(|log| {
-        let (bounds, producers) = (log.bounds(), block_on(store.storage.producers(&log)));
+        let bounds = log.bounds();
+        let producers = block_on(store.storage.producers(&log));
         let search = AbortedSearch::new(bounds.log_start..bounds.last_stable, 1 << 20);
         let seen = SeenLog {
             bounds: [bounds.log_start, bounds.last_stable, bounds.high_watermark],

@@ -22,7 +22,8 @@ fn tiered(tiering: Tiering) -> LogSettings {
 
 /// Writes three closed segments, and half of a fourth.
 fn fill(store: &Store, topic: u8, settings: LogSettings) -> (LogId, Vec<String>) {
-    let (log, values) = (store.create(topic), Vec::from_iter((0..35).map(|number| format!("{number:1000}"))));
+    let log = store.create(topic);
+    let values = Vec::from_iter((0..35).map(|number| format!("{number:1000}")));
     store.log(log).set_settings(settings);
     for value in &values {
         store.append(log, value);

@@ -32,8 +32,9 @@ impl SmallStore {
     fn open(seed: u64, logs: u8, percent: Option<u8>, sorting: Sorting) -> Self {
         let mut machine = with_size(Machine::new(seed), SIZE);
         let options = &mut machine.options;
-        (options.retention_disk_percent, options.wal_max, options.sorting) =
-            (percent, Some(2 << 20), sorting);
+        options.retention_disk_percent = percent;
+        options.wal_max = Some(2 << 20);
+        options.sorting = sorting;
         machine.copy.interval = Duration::from_secs(5);
         machine.settings =
             LogSettings { tiering: Some(Tiering::default()), is_expendable: true, ..LogSettings::default() };

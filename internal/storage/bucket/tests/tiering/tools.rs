@@ -78,7 +78,8 @@ fn no_tool_takes_remote_files_for_lost() {
 
 #[test]
 fn a_backup_without_remote_files_can_get_its_own_bucket() {
-    let (original, copy) = (machine(1), machine(2));
+    let original = machine(1);
+    let copy = machine(2);
     let store = original.open();
     let (log, values) = fill(&store, 1, tiered(PAUSED));
     store.base();
@@ -143,8 +144,8 @@ fn a_repair_does_not_take_a_wholly_remote_log_for_empty() {
 /// Writes a batch for each word: a producer, and `r` for a record, `c` for a commit or `a` for an abort.
 fn write(store: &Store, log: LogId, script: &str, sequences: &mut HashMap<i64, i32>) {
     for word in script.split(' ') {
-        let (ProducerInstance { id, epoch }, timestamp) =
-            (ProducerInstance::new(word[..1].parse().unwrap(), 0), TimestampMs(1));
+        let ProducerInstance { id, epoch } = ProducerInstance::new(word[..1].parse().unwrap(), 0);
+        let timestamp = TimestampMs(1);
         if word.ends_with('r') {
             let sequence = Sequence(*sequences.entry(id.0).and_modify(|it| *it += 1).or_default());
             let mut builder = BatchBuilder::new().producer(id, epoch, sequence).transactional();
@@ -167,8 +168,10 @@ fn write(store: &Store, log: LogId, script: &str, sequences: &mut HashMap<i64, i
 #[test]
 fn a_repair_keeps_transactions_that_begin_in_remote_segments() {
     let machine = Machine { settings: tiered(PAUSED), ..machine(1) };
-    let (store, sequences) = (machine.open(), &mut HashMap::new());
-    let (log, (other, _)) = (store.create(1), fill(&store, 2, tiered(PAUSED)));
+    let store = machine.open();
+    let sequences = &mut HashMap::new();
+    let log = store.create(1);
+    let (other, _) = fill(&store, 2, tiered(PAUSED));
     write(&store, log, "1r 1a 2r 3r 4r 5r", sequences);
     store.log(log).set_settings(LogSettings { segment_bytes: 1, ..tiered(NOTHING_LOCAL) });
     assert!(eventually(|| {

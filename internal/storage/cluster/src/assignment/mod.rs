@@ -43,7 +43,8 @@ pub(crate) fn log_shards<'a>(
     first: u64,
     seed: u64,
 ) -> impl Iterator<Item = usize> + use<'a> {
-    let (mut nodes, random) = (BTreeMap::<_, (u32, BinaryHeap<_>)>::new(), SeededRandom::new(seed ^ first));
+    let mut nodes = BTreeMap::<_, (u32, BinaryHeap<_>)>::new();
+    let random = SeededRandom::new(seed ^ first);
     for (shard, count) in partitions.iter().enumerate() {
         let (total, shards) = nodes.entry(owners.get(shard)).or_default();
         *total += count;
@@ -89,7 +90,8 @@ mod tests {
 
     #[test]
     fn the_logs_of_a_topic_go_to_the_nodes_in_turn() {
-        let (owners, mut partitions) = (assign(&[4, 7, 9]), [0; SHARDS]);
+        let owners = assign(&[4, 7, 9]);
+        let mut partitions = [0; SHARDS];
         let mut leaders = |count| {
             Vec::from_iter(
                 log_shards(&owners, &mut partitions, 1000, 0).take(count).map(|shard| owners[shard]),

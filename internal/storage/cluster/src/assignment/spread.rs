@@ -62,7 +62,8 @@ impl<'a> Spread<'a> {
         free.sort_by_key(|shard| Reverse((loads[*shard].traffic, loads[*shard].partitions)));
         let traffic_goal = goal(spread.plain_bound());
         for shard in free {
-            let (load, [traffic, partitions, shards]) = (loads[shard], &spread.totals);
+            let load = loads[shard];
+            let [traffic, partitions, shards] = &spread.totals;
             let cost = |&broker: &usize| {
                 let excess = (traffic[broker] + load.traffic).saturating_sub(traffic_goal);
                 (excess * load.traffic.min(1), partitions[broker] * load.partitions.min(1), shards[broker])
@@ -138,7 +139,8 @@ impl<'a> Spread<'a> {
     ) {
         let mut brokers = Vec::from_iter(0..self.shards.len());
         // A broker that finds no step waits until the others are done.
-        let (mut is_stuck, mut has_moved) = (vec![false; brokers.len()], false);
+        let mut is_stuck = vec![false; brokers.len()];
+        let mut has_moved = false;
         loop {
             brokers.sort_by_key(|broker| (self.total(measure, *broker), *broker));
             let Some(&from) = brokers.iter().rfind(|it| !is_stuck[**it] && self.total(measure, **it) > goal)
@@ -223,8 +225,8 @@ impl<'a> Spread<'a> {
         } else {
             vec![(None, ShardLoad::default())]
         };
-        let (traffic_from, traffic_to) =
-            (self.total(Measure::Traffic, from), self.total(Measure::Traffic, to));
+        let traffic_from = self.total(Measure::Traffic, from);
+        let traffic_to = self.total(Measure::Traffic, to);
         let takes_any_gain = is_swap && measure == Measure::Partitions;
         let mut best = None;
         for (given, out) in movable(from) {
@@ -267,12 +269,14 @@ impl<'a> Spread<'a> {
     /// This is the algorithm MULTIFIT. First fit succeeds with any capacity from 13/11 of the best one on. So a capacity that
     /// fails gives a bound.
     fn overload(&self) -> Option<(u64, u64)> {
-        let (plain, most) = (self.plain_bound(), self.most(Measure::Traffic));
+        let plain = self.plain_bound();
+        let most = self.most(Measure::Traffic);
         if most <= limit(plain) {
             return None;
         }
         let busy = self.busy_shards();
-        let (mut failing, mut fitting) = (plain - 1, plain * self.shards.len() as u64);
+        let mut failing = plain - 1;
+        let mut fitting = plain * self.shards.len() as u64;
         while fitting - failing > 1 + failing / 1000 {
             let capacity = failing.midpoint(fitting);
             match first_fit(&busy, self.shards.len(), capacity) {
@@ -286,7 +290,8 @@ impl<'a> Spread<'a> {
 
     /// Places the large shards as first fit does. Each bin goes to a broker that already has a part of it, if one is left.
     fn repack(&mut self, capacity: u64, is_small: impl Fn(&ShardLoad) -> bool) {
-        let (busy, brokers) = (self.busy_shards(), self.shards.len());
+        let busy = self.busy_shards();
+        let brokers = self.shards.len();
         let Some(bins) = first_fit(&busy, brokers, capacity) else { return };
         let pinned = self.loads.iter().position(|it| it.is_pinned);
         let mut large = Vec::from_iter(
@@ -294,7 +299,8 @@ impl<'a> Spread<'a> {
         );
         large.retain(|(shard, _)| Some(*shard) == pinned || !is_small(&self.loads[*shard]));
         large.sort_by_key(|(shard, _)| Some(*shard) != pinned);
-        let (mut broker_of, mut unused) = (vec![None; brokers], Vec::from_iter((0..brokers).map(Some)));
+        let mut broker_of = vec![None; brokers];
+        let mut unused = Vec::from_iter((0..brokers).map(Some));
         for &(shard, bin) in &large {
             broker_of[bin] = broker_of[bin].or_else(|| unused[self.owners[shard]].take());
         }
@@ -370,8 +376,10 @@ mod tests {
     #[test]
     fn the_busiest_broker_is_within_a_quarter_of_the_best_of_all_spreads() {
         cases(|below| {
-            let (brokers, pinned, range, unit) =
-                (1 + below(4), below(3), [4, 12, 1000][below(3)], [1, 999][below(2)]);
+            let brokers = 1 + below(4);
+            let pinned = below(3);
+            let range = [4, 12, 1000][below(3)];
+            let unit = [1, 999][below(2)];
             let shard =
                 |it| ShardLoad { is_pinned: it < pinned, ..load((1 + below(range)) * unit, 1 + below(3)) };
             let loads = Vec::from_iter((0..1 + below(9)).map(shard));
@@ -408,7 +416,10 @@ mod tests {
     #[test]
     fn even_traffic_gives_even_partitions_and_shards_with_the_fewest_moves() {
         cases(|below| {
-            let (old, new, partitions, traffic) = (1 + below(6), 1 + below(8), below(40), below(2));
+            let old = 1 + below(6);
+            let new = 1 + below(8);
+            let partitions = below(40);
+            let traffic = below(2);
             let shard = |it| if it < partitions { load(traffic * (990 + below(20)), 1) } else { load(0, 0) };
             let loads = Vec::from_iter((0..64).map(shard));
             let owners = Vec::from_iter((0..64).map(|it| Some(it % old).filter(|it| *it < new)));
@@ -424,7 +435,8 @@ mod tests {
 
     /// Creates topics on the first number of brokers, and scales to each of the others.
     fn check_scaling(topics: &[usize], brokers: &[usize], traffic: usize) {
-        let (nodes, mut counts) = (assign(&Vec::from_iter(0..brokers[0] as i32)), [0; SHARDS]);
+        let nodes = assign(&Vec::from_iter(0..brokers[0] as i32));
+        let mut counts = [0; SHARDS];
         let total = topics
             .iter()
             .fold(0, |total, it| total + log_shards(&nodes, &mut counts, total as u64, 0).take(*it).count());

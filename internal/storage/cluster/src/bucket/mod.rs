@@ -203,7 +203,8 @@ impl Bucket {
 
     /// Waits for an upload of this size. `None` if it turns out to be too large, or takes too long for a bucket that is not down.
     pub(crate) async fn unless_refused<T>(&self, bytes: usize, upload: impl Future<Output = T>) -> Option<T> {
-        let (mut upload, mut left) = (pin!(upload), first_patience(bytes) + REPEATS_TIME);
+        let mut upload = pin!(upload);
+        let mut left = first_patience(bytes) + REPEATS_TIME;
         let usual = self.usual_times.lock()[BucketCall::Put as usize][size_class(bytes)].unwrap_or_default();
         let hung_after = (REFUSED_AFTER + Duration::from_secs_f64(bytes as f64 / HUNG_BYTES_PER_SECOND))
             .max(usual * SECOND_AFTER_FACTOR);
@@ -240,7 +241,8 @@ impl Bucket {
         if let (Some(refused), limit @ 1..usize::MAX) = (self.refused_bytes(), self.upload_max()) {
             let error =
                 failed[BucketCall::Put as usize].as_ref().map_or("They get no answer", |it| &it.error);
-            let (refused, limit) = (refused.div_ceil(1024), limit >> 10);
+            let refused = refused.div_ceil(1024);
+            let limit = limit >> 10;
             return Some(format!(
                 "uploads of {refused} KiB fail while smaller ones work, so batches over {limit} KiB are refused. \
                  A proxy may limit the size of requests. {error}"
@@ -288,7 +290,8 @@ impl Bucket {
         directory: &Bytes,
         lifetime: Duration,
     ) {
-        let (key, end) = (object.key(), [directory.clone(), Directory::tail(directory)]);
+        let key = object.key();
+        let end = [directory.clone(), Directory::tail(directory)];
         // Only the first request has the known CRC. If it were wrong, the store would refuse the object for ever.
         let known = Mutex::new(crc.map(|crc| end.iter().fold(crc, |crc, piece| crc32c_append(crc, piece))));
         let pieces: Vec<_> = batches.chain(end).collect();
@@ -343,8 +346,10 @@ impl Bucket {
         attempts: usize,
         request: impl Fn() -> F + Sync,
     ) -> Result<T, ObjectError> {
-        let (began, mut patience) = (Instant::now(), first_patience(bytes));
-        let (mut pause, mut left) = (FIRST_PAUSE, attempts);
+        let began = Instant::now();
+        let mut patience = first_patience(bytes);
+        let mut pause = FIRST_PAUSE;
+        let mut left = attempts;
         loop {
             let mut attempt = pin!(self.attempt(kind, bytes, &request));
             let mut outcome = timeout(SUSPICIOUS, &mut attempt).await;
@@ -392,9 +397,11 @@ impl Bucket {
         let class = size_class(bytes);
         let send = async || {
             self.calls.lock()[kind as usize].requests += 1;
-            let (began, result) = (Instant::now(), request().await);
+            let began = Instant::now();
+            let result = request().await;
             if result.is_ok() {
-                let (time, usual) = (began.elapsed(), &mut self.usual_times.lock()[kind as usize][class]);
+                let time = began.elapsed();
+                let usual = &mut self.usual_times.lock()[kind as usize][class];
                 *usual = Some(usual.map_or(time, |usual| (usual * 7 + time) / 8));
                 let calls = &mut self.calls.lock()[kind as usize];
                 calls.bytes += if kind.moves_bytes() { bytes as u64 } else { 0 };

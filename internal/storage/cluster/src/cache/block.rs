@@ -96,7 +96,8 @@ impl Block {
     /// The same, but simultaneous readers share one copy. Hundreds of consumers can wait for one download, and the memory
     /// budget counts their records only when the network threads take them.
     pub(crate) fn shared_run(&self, placed: &Placed) -> Option<Bytes> {
-        let (range, mut copies) = (placed.run.range(), self.copies.lock());
+        let range = placed.run.range();
+        let mut copies = self.copies.lock();
         copies.retain(|(_, copy)| copy.strong_count() > 0);
         let copy = match copies.iter().find(|(it, _)| *it == range).and_then(|(_, copy)| copy.upgrade()) {
             Some(copy) => copy,

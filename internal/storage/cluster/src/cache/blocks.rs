@@ -71,7 +71,8 @@ impl Blocks {
 
     /// The memory that replays may use at present.
     pub(super) fn replay_bytes_max(&self) -> usize {
-        let (now, size) = (Instant::now(), self.size());
+        let now = Instant::now();
+        let size = self.size();
         let first_young = self.live.get(self.live.partition_point(|it| now >= it.added_at + YOUNG_FOR));
         let young = first_young.map_or(0, |it| (self.live_total - it.total_before) as usize);
         size - young.max(self.live_bytes.min(size / 2)).min(size / 4 * 3)
@@ -106,7 +107,8 @@ impl Blocks {
             return;
         }
         if block.kind.is_live() {
-            let (added_at, total_before) = (Instant::now(), self.live_total);
+            let added_at = Instant::now();
+            let total_before = self.live_total;
             self.live.push_back(Live { block: block.clone(), added_at, total_before });
             self.live_total += block.memory() as u64;
             self.live_bytes += block.memory();

@@ -179,7 +179,8 @@ impl Downloads {
         index: usize,
         needed: Range<usize>,
     ) -> Option<Arc<Block>> {
-        let (Demand { runs, request, is_announced, .. }, start) = (demand, needed.start);
+        let Demand { runs, request, is_announced, .. } = demand;
+        let start = needed.start;
         let object = runs[index].placed.object;
         // A consumer that has read the previous run will probably go on. So will a fetch that enters a segment.
         let goes_on = match start.checked_sub(1) {
@@ -245,7 +246,8 @@ impl Downloads {
 
 /// The end of the first run, or of those that follow it in its object within this many bytes from its start.
 fn adjacent_end(runs: &[Spot], bytes_max: usize) -> usize {
-    let (first, Range { start, mut end }) = (runs[0].placed, runs[0].placed.run.range());
+    let first = runs[0].placed;
+    let Range { start, mut end } = runs[0].placed.run.range();
     for Spot { placed, .. } in &runs[1..] {
         let next = placed.run.range();
         if placed.object != first.object || next.start != end || next.end - start > bytes_max {

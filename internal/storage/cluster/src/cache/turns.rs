@@ -50,7 +50,8 @@ struct Waiter {
 impl Turns {
     /// Queues a read or its announcement. Returns `false` if it must go on without a window.
     pub(super) fn wait(&mut self, object: ObjectId, window: Range<usize>, is_announced: bool) -> bool {
-        let (now, key) = (Instant::now(), (object, window.start));
+        let now = Instant::now();
+        let key = (object, window.start);
         if !self.waiters.contains_key(&key) && !self.make_space(now) {
             return false;
         }
@@ -64,7 +65,8 @@ impl Turns {
             round_at: None,
             has_had_turn: false,
         });
-        (waiter.window_end, waiter.asked_at) = (window.end, now);
+        waiter.window_end = window.end;
+        waiter.asked_at = now;
         if !waiter.is_waiting(now) {
             return false;
         }

@@ -39,7 +39,8 @@ impl Plan {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
         decode(bytes, |input| {
-            let (patience, nodes) = (input.try_get_u16()?, get_list(input, |it| Ok(it.try_get_i32()?))?);
+            let patience = input.try_get_u16()?;
+            let nodes = get_list(input, |it| Ok(it.try_get_i32()?))?;
             let shards = get_list(input, |it| {
                 Ok(PlannedShard {
                     node: it.try_get_i32()?,

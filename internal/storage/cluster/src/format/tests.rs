@@ -15,8 +15,10 @@ fn known_crcs_give_the_crc_of_the_bytes() {
         let mut builder = ottla_records::BatchBuilder::new().base_offset(Offset(base));
         builder.push(&ottla_records::NewRecord { value: Some(&vec![7; len]), ..Default::default() }).unwrap();
         let batch = builder.build().unwrap();
-        let (len, crc) = (batch.len() as u32, ottla_records::crc::crc32c(&batch));
-        let (max_time, epoch) = (TimestampMs(1), LeaderEpoch(2));
+        let len = batch.len() as u32;
+        let crc = ottla_records::crc::crc32c(&batch);
+        let max_time = TimestampMs(1);
+        let epoch = LeaderEpoch(2);
         let run = Run { base: Offset(base), next: Offset(base + 1), max_time, epoch, at: 0, len, crc };
         computed.push(LogId(1), run, &batch);
         of_runs.push_checked(LogId(1), run, &batch);
@@ -28,7 +30,8 @@ fn known_crcs_give_the_crc_of_the_bytes() {
 fn directory() -> Directory {
     let mut directory = Directory { aborted: vec![ABORTED], ..Directory::default() };
     for (log, base, next) in [(1, 0, 3), (1, 3, 5), (1, 9, 10), (2, 10, 11)] {
-        let (max_time, epoch) = (TimestampMs(20 - base), LeaderEpoch(2));
+        let max_time = TimestampMs(20 - base);
+        let epoch = LeaderEpoch(2);
         let run = Run { base: Offset(base), next: Offset(next), max_time, epoch, at: 0, len: 3, crc: 0 };
         directory.push(LogId(log), run, b"abc");
     }

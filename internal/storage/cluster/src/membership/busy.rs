@@ -33,7 +33,8 @@ pub(super) async fn answer_probes(meta: &Arc<dyn Meta>, lease: &Arc<Lease>) -> R
 
 async fn probe(meta: Arc<dyn Meta>, lease: Arc<Lease>, probes: mpsc::Sender<oneshot::Sender<()>>) {
     while timeout(PROBE_INTERVAL, probes.closed()).await.is_err() {
-        let ((probe, mut answer), began) = (oneshot::channel(), Instant::now());
+        let (probe, mut answer) = oneshot::channel();
+        let began = Instant::now();
         let _ = probes.try_send(probe);
         while timeout(BUSY_AFTER, &mut answer).await.is_err() {
             let now = Instant::now();

@@ -56,7 +56,8 @@ impl Health {
                 continue;
             }
             // Only a proof from before this test shows that the failure is this broker's own.
-            let (began, was_proven) = (Instant::now(), others_are(member, Condition::Proven));
+            let began = Instant::now();
+            let was_proven = others_are(member, Condition::Proven);
             let test = member.bucket.objects.test(&key);
             let error = match timeout(TEST_MAX, test).await {
                 Ok(Ok(())) => None,

@@ -73,7 +73,8 @@ async fn watch_others(
     last_heartbeat: &mut Instant,
     suspects: watch::Sender<Vec<Suspect>>,
 ) -> Result<Infallible, Lost> {
-    let (born, mut quickest) = (Instant::now(), GIVE_UP_AFTER);
+    let born = Instant::now();
+    let mut quickest = GIVE_UP_AFTER;
     // The last heartbeat of each other broker, and for how long this one has watched it stand still.
     let mut silences: BTreeMap<IncarnationId, (i64, Duration)> = BTreeMap::new();
     loop {

@@ -35,7 +35,8 @@ pub(super) async fn join(
     condition: Condition,
     server: &mut usize,
 ) -> Result<Incarnation, JoinError> {
-    let (mut earlier, mut takeovers_left) = (previous.map(|it| it.id), TAKEOVER_ATTEMPTS);
+    let mut earlier = previous.map(|it| it.id);
+    let mut takeovers_left = TAKEOVER_ATTEMPTS;
     loop {
         let id = IncarnationId((member.random.next_u64() >> 1).cast_signed());
         let chosen = choose(member, id, previous, server).await?;

@@ -103,7 +103,8 @@ pub(super) async fn read(
     incarnation: &Incarnation,
     shards: ShardSet,
 ) -> Result<FoundShards, Lost> {
-    let (mut logs, mut after) = (BTreeMap::new(), LogId(0));
+    let mut logs = BTreeMap::new();
+    let mut after = LogId(0);
     while let rows @ [.., last] = &incarnation.meta.logs(shards, after).await?[..] {
         after = last.id;
         for row in rows {
@@ -112,12 +113,15 @@ pub(super) async fn read(
                 objects: Vec::new(),
                 why: format!("the state of log {} cannot be read: {error}", row.id).into(),
             });
-            let (row, state) = (LogRow { state: Default::default(), ..*row }, state.unwrap_or_default());
+            let row = LogRow { state: Default::default(), ..*row };
+            let state = state.unwrap_or_default();
             logs.insert(row.id, FoundLog { row, state, runs: Vec::new(), notes: Vec::new(), withheld });
         }
     }
-    let (mut objects, mut after) = (Vec::new(), ObjectId::default());
-    let (mut loaded, mut failure) = (shards, None);
+    let mut objects = Vec::new();
+    let mut after = ObjectId::default();
+    let mut loaded = shards;
+    let mut failure = None;
     while let rows @ [.., last] = &incarnation.meta.objects(shards, after).await?[..] {
         after = last.id;
         let reads = Vec::from_iter(

@@ -57,7 +57,8 @@ pub(super) async fn note_lost_records(meta: &dyn Meta) {
 /// Whether a new process must take a database without a bucket for a backup: it lacks this machine's last commit, or its
 /// tables have moved since brokers were running on them. If a broker still runs, it knows better, and notes the new location.
 pub(super) async fn may_be_backup(member: &Member, meta: &dyn Meta) -> Result<bool, Lost> {
-    let (brokers, has_moved) = (meta.roster().await?.brokers, meta.has_moved().await?);
+    let brokers = meta.roster().await?.brokers;
+    let has_moved = meta.has_moved().await?;
     let is_serving = |row: &BrokerRow| row.is_connected && row.condition != Condition::TakingOver;
     if !brokers.iter().any(is_serving) && last_commit::is_lost(member, meta).await? {
         return Ok(true);
@@ -113,7 +114,8 @@ pub(super) async fn make_groups_rejoin(member: &Member, meta: &dyn Meta) -> Resu
 /// Waits while another broker takes over, because a second takeover would interrupt it. With many transactional ids, none would
 /// then finish. Returns whether such a takeover has ended.
 pub(super) async fn await_other_takeover(meta: &dyn Meta) -> Result<bool, Lost> {
-    let (mut seen, mut changed_at) = (Vec::new(), Instant::now());
+    let mut seen = Vec::new();
+    let mut changed_at = Instant::now();
     loop {
         let mut rows = meta.roster().await?.brokers;
         rows.retain(|row| row.is_connected && row.condition == Condition::TakingOver);
@@ -122,7 +124,8 @@ pub(super) async fn await_other_takeover(meta: &dyn Meta) -> Result<bool, Lost> 
             tracing::info!("waiting for broker {}, which fences the clients after a restore", other.node.id);
         }
         if rows != seen {
-            (seen, changed_at) = (rows, Instant::now());
+            seen = rows;
+            changed_at = Instant::now();
         } else if changed_at.elapsed() >= STUCK_AFTER {
             return Ok(false);
         }
@@ -192,7 +195,8 @@ async fn take_over_without_mark(
 }
 
 async fn fence_clients(member: &Member, meta: &dyn Meta) -> Result<(), StateStoreError> {
-    let (stores, now) = (&member.stores, member.time.now_for_numbers());
+    let stores = &member.stores;
+    let now = member.time.now_for_numbers();
     skip_schema_ids(&**stores, now).await?;
     end_memberships(&**stores, meta, now, |group| group.kind.is_some()).await?;
     let mut first = String::new();
@@ -240,7 +244,8 @@ async fn end_memberships(
 
 /// Skips the schema ids that the lost changes may have given out.
 async fn skip_schema_ids(store: &dyn SchemaStore, now: TimestampMs) -> Result<(), StateStoreError> {
-    let (mut seen, mut highest) = (0, 0);
+    let mut seen = 0;
+    let mut highest = 0;
     loop {
         let rows = store.schema_rows(seen, PAGE).await?;
         for row in &rows {

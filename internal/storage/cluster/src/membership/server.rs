@@ -183,7 +183,8 @@ pub(super) async fn choose(
         }
         if let Some(seen) = &mark {
             if let Some(new) = seen.await_change(&member.bucket, still_for).await? {
-                (mark, changes) = (Some(new), changes + 1);
+                mark = Some(new);
+                changes += 1;
                 continue;
             }
             if let Some(why) = objection {
@@ -240,7 +241,8 @@ async fn find(
     first: &mut usize,
 ) -> Result<Found, Lost> {
     let database = &member.database;
-    let (start, servers) = (*first, database.servers());
+    let start = *first;
+    let servers = database.servers();
     let ask = |turn: usize| async move {
         let server = (start + turn) % servers;
         let Some(meta) = database.connect_to(server, id).await? else { return Ok(None) };
@@ -265,7 +267,8 @@ async fn find(
         };
         Ok(Some(Primary { server, connected, standing, has_lost_records }))
     };
-    let (mut outdated, mut silence) = (None, None);
+    let mut outdated = None;
+    let mut silence = None;
     for answer in ask_in_turn(servers, ask, Primary::is_current).await {
         match answer {
             Ok(Some(primary)) if primary.is_current() => {

@@ -52,7 +52,8 @@ async fn keep_reclaiming(member: &Member) -> Infallible {
 
 /// Also tidies the tables. Both jobs may shrink the same table, and need a connection of their own.
 async fn keep_reserve(member: &Member) -> Infallible {
-    let (database, mut tidied_at) = (&member.database, Instant::now());
+    let database = &member.database;
+    let mut tidied_at = Instant::now();
     loop {
         sleep(CHECK_INTERVAL).await;
         if database.is_full() {

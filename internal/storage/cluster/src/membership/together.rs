@@ -46,7 +46,8 @@ pub(super) async fn offer(
     status: &Status,
     incarnation: &Incarnation,
 ) -> Result<Infallible, Lost> {
-    let (mut offers, mut rosters) = (offers.subscribe(), incarnation.roster.subscribe());
+    let mut offers = offers.subscribe();
+    let mut rosters = incarnation.roster.subscribe();
     let mut stored = ShardSet::EMPTY;
     let mut chosen = (None, Vec::new());
     loop {

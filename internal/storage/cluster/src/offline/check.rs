@@ -136,7 +136,8 @@ impl Checker<'_> {
     }
 
     pub(crate) async fn check(&self, shards: ShardSet) -> Result<Findings, JoinError> {
-        let (mut report, mut objects) = (CheckReport::default(), CheckedObjects::default());
+        let mut report = CheckReport::default();
+        let mut objects = CheckedObjects::default();
         let mut after = ObjectId::default();
         while let rows @ [.., last] = &self.meta.objects(shards, after).await?[..] {
             after = last.id;
@@ -146,7 +147,8 @@ impl Checker<'_> {
                 self.check_object(row, &mut objects).await?;
             }
         }
-        let (mut damaged, mut after) = (BTreeMap::new(), LogId(0));
+        let mut damaged = BTreeMap::new();
+        let mut after = LogId(0);
         while let rows @ [.., last] = &self.meta.logs(shards, after).await?[..] {
             after = last.id;
             for row in rows {
@@ -159,7 +161,8 @@ impl Checker<'_> {
     }
 
     async fn check_object(&self, row: &ObjectRow, checked: &mut CheckedObjects) -> Result<(), JoinError> {
-        let (id, is_inline) = (row.id, row.body.is_some());
+        let id = row.id;
+        let is_inline = row.body.is_some();
         let mut copies = Vec::from_iter(row.directory.as_ref().map(|copy| decode(id, row.size, copy)));
         let is_trusted = self.trusts(id) && copies.iter().any(Result::is_ok);
         if !is_inline && !is_trusted {
@@ -275,7 +278,8 @@ impl Checker<'_> {
             |(_, a): &(LogId, Run), (_, b): &(LogId, Run)| a.at / DOWNLOAD_BYTES == b.at / DOWNLOAD_BYTES;
         let mut damaged = Vec::new();
         for runs in directory.runs.chunk_by(together) {
-            let (at, len) = (runs[0].1.at, runs.iter().map(|(_, run)| run.len).sum());
+            let at = runs[0].1.at;
+            let len = runs.iter().map(|(_, run)| run.len).sum();
             damaged.extend(damaged_runs(runs, &self.get(id, at, len).await?.unwrap_or_default(), at));
         }
         Ok(damaged)

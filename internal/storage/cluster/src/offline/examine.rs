@@ -37,13 +37,15 @@ pub async fn examine_bucket(
     database: Option<(&dyn Database, &dyn Meta)>,
 ) -> Result<BucketFacts, JoinError> {
     let bucket = Bucket::new(objects, LOADING_BYTES);
-    let (objects, mark) = (&bucket.objects, Mark::read(&bucket, ATTEMPTS).await?);
+    let objects = &bucket.objects;
+    let mark = Mark::read(&bucket, ATTEMPTS).await?;
     let token = bucket.call(BucketCall::Get, 0, ATTEMPTS, || objects.revision(TOKEN_KEY)).await?;
     let has_single_broker = token.as_ref().is_some_and(|it| it.bytes == SINGLE_BROKER_TOKEN);
     let has_other_database = match database {
         Some((database, meta)) => needs_takeover(&bucket, &mark, database, meta).await?,
         None => false,
     };
-    let (store, has_cluster) = (probe_bucket(&**objects).await?, token.is_some() && !has_single_broker);
+    let store = probe_bucket(&**objects).await?;
+    let has_cluster = token.is_some() && !has_single_broker;
     Ok(BucketFacts { store, has_cluster, has_single_broker, has_other_database })
 }

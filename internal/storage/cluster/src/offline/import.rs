@@ -99,7 +99,8 @@ impl Import {
         // With the wrong bucket, the cluster must stay open.
         check_bucket(&bucket, random, &*database.connect(IncarnationId(0)).await?).await?;
         let meta = database.begin_import(incarnation).await?;
-        let (next_object, epoch) = (ObjectId { incarnation, seq: 0 }, LeaderEpoch::NONE);
+        let next_object = ObjectId { incarnation, seq: 0 };
+        let epoch = LeaderEpoch::NONE;
         Ok(Self {
             database,
             meta,
@@ -175,7 +176,8 @@ impl Import {
             entry.producer_id == marker.producer.id && entry.producer_epoch < marker.producer.epoch
         };
         if let Some(entry) = log.producers.iter_mut().find(is_fenced) {
-            (entry.producer_epoch, entry.batches) = (marker.producer.epoch, Vec::new());
+            entry.producer_epoch = marker.producer.epoch;
+            entry.batches = Vec::new();
         }
         self.append_new(log, marker.to_batch(self.now, 0).to_vec()).await
     }
@@ -230,7 +232,8 @@ impl Import {
         }
         epochs.drain(..epochs.len().saturating_sub(EPOCHS_MAX));
         let state = LogState { epochs, open: open.iter().collect(), producers, aborted: Vec::new() }.encode();
-        let (meta, bytes) = (self.meta.clone(), state.len());
+        let meta = self.meta.clone();
+        let bytes = state.len();
         let logs = vec![LogRow { id, start, cut: end, segment_bytes: 0, state_end: end, state }];
         self.spawn(
             bytes,
@@ -250,7 +253,8 @@ impl Import {
         log.is_roll_due = false;
         let directory = mem::take(&mut log.directory);
         let Some((_, first)) = directory.runs.first() else { return Ok(()) };
-        let (batches, encoded) = (Bytes::from(mem::take(&mut log.batches)), directory.encode());
+        let batches = Bytes::from(mem::take(&mut log.batches));
+        let encoded = directory.encode();
         self.next_object.seq += 1;
         self.unnoted_bytes += batches.len();
         let row = SegmentRow {
@@ -267,9 +271,11 @@ impl Import {
             clean_end: None,
             horizon: None,
         };
-        let (meta, bucket) = (self.meta.clone(), self.bucket.clone());
+        let meta = self.meta.clone();
+        let bucket = self.bucket.clone();
         self.spawn(batches.len(), async move {
-            let (key, tail) = (row.object.key(), Directory::tail(&encoded));
+            let key = row.object.key();
+            let tail = Directory::tail(&encoded);
             let pieces = vec![batches, encoded, tail];
             let stored = bucket.try_put(&key, &pieces, ATTEMPTS).await.map_err(JoinError::from);
             stored.map_err(|error| if bucket.is_database() { error.without_bucket() } else { error })?;
@@ -315,7 +321,8 @@ impl ImportedLog {
         producers: Vec<ProducerEntry>,
     ) -> Self {
         let (open, batches, directory) = Default::default();
-        let (is_roll_due, ends_empty) = (false, false);
+        let is_roll_due = false;
+        let ends_empty = false;
         Self { id, start, end: start, epochs, open, producers, batches, directory, is_roll_due, ends_empty }
     }
 
@@ -357,7 +364,8 @@ impl ImportedLog {
         };
         self.directory.push(self.id, run, batch);
         self.batches.extend_from_slice(batch);
-        (self.end, self.ends_empty) = (run.next, header.record_count == 0);
+        self.end = run.next;
+        self.ends_empty = header.record_count == 0;
         if !is_committed && !self.ends_empty {
             self.directory.aborted.extend(self.open.apply(header, Outcome::of(header, batch)));
         }

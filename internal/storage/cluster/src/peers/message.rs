@@ -45,7 +45,8 @@ impl Message {
     pub fn decode(parcel: &mut &[u8]) -> Option<Self> {
         loop {
             let [kind, service] = parcel.try_get_u16().ok()?.to_be_bytes();
-            let (number, len) = (parcel.try_get_u64().ok()?, parcel.try_get_u32().ok()?);
+            let number = parcel.try_get_u64().ok()?;
+            let len = parcel.try_get_u32().ok()?;
             let body = parcel.split_off(..len as usize)?;
             let kind = match kind {
                 0 => MessageKind::Call(service),
@@ -67,8 +68,8 @@ mod tests {
 
     #[test]
     fn the_bytes_never_change_and_unknown_or_cut_messages_are_left_out() {
-        let (call, mut parcel) =
-            (Message { kind: MessageKind::Call(3), number: 7, body: "hi".into() }, Vec::new());
+        let call = Message { kind: MessageKind::Call(3), number: 7, body: "hi".into() };
+        let mut parcel = Vec::new();
         call.encode(&mut parcel);
         assert_eq!(parcel, CALL);
         parcel[0] = 99;

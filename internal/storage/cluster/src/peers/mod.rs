@@ -115,7 +115,8 @@ impl Peers {
         state.unsent.push_back((receiver, call, reservation));
         drop(state);
         self.to_send.notify_one();
-        let (pending, began) = (PendingCall { state: self.state.clone(), number }, Instant::now());
+        let pending = PendingCall { state: self.state.clone(), number };
+        let began = Instant::now();
         Box::pin(async move {
             match timeout(patience.saturating_sub(began.elapsed()), outcome).await {
                 Ok(outcome) => outcome.unwrap_or(Err(PeerError::Unanswered)),
@@ -161,7 +162,8 @@ impl Peers {
             .then(|| self.reservation_in(cache, queue, reply.memory()))
             .flatten();
         let reservation = reservation.or_else(|| {
-            (reply.kind, reply.body) = (MessageKind::Silence, Bytes::new());
+            reply.kind = MessageKind::Silence;
+            reply.body = Bytes::new();
             self.reservation_in(cache, Queue::Failures, reply.memory())
         });
         if let Some(reservation) = reservation {
@@ -186,7 +188,8 @@ impl Peers {
     pub(crate) fn set_incarnation(&self, incarnation: Option<Arc<Incarnation>>) {
         let mut state = self.state.lock();
         state.pending.clear();
-        (state.incarnation, state.unsent) = (incarnation, VecDeque::new());
+        state.incarnation = incarnation;
+        state.unsent = VecDeque::new();
     }
 
     /// A case for each running broker whose calls keep timing out. Forgets the brokers that have left.
@@ -244,7 +247,8 @@ impl PeersState {
 
     /// Takes the messages for one statement.
     fn take_unsent(&mut self) -> Vec<(IncarnationId, Message, CallReservation)> {
-        let (mut taken, mut bytes) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut bytes = 0;
         while bytes < STATEMENT_BYTES
             && let Some(next) = self.unsent.pop_front()
         {

@@ -33,8 +33,8 @@ impl Session {
         if self.balance.lock().logs_left <= count {
             let partitions = self.count_partitions().await?;
             let mut known = self.balance.lock();
-            (known.logs_left, known.partitions) =
-                (partitions.iter().sum::<u32>() / SHARDS as u32, partitions);
+            known.logs_left = partitions.iter().sum::<u32>() / SHARDS as u32;
+            known.partitions = partitions;
         }
         let first = self.link.created_logs.fetch_add(count.into(), Ordering::Relaxed);
         let seed = u64::from(self.link.node_id.cast_unsigned()) << 32;

@@ -121,7 +121,8 @@ pub(super) async fn roster(session: &Session) -> Result<Roster, Lost> {
     let rows = session.call(&session.heartbeats, query).await?;
     let Some(first) = rows.first() else { return Ok(Roster::default()) };
     session.link.set_full(first.get("is_full"));
-    let (owners, epochs): (Vec<Option<i64>>, Vec<i32>) = (first.get(1), first.get(2));
+    let owners: Vec<Option<i64>> = first.get(1);
+    let epochs: Vec<i32> = first.get(2);
     let shards = owners
         .into_iter()
         .zip(epochs)
@@ -133,7 +134,8 @@ pub(super) async fn roster(session: &Session) -> Result<Roster, Lost> {
     let fails = |row: &BrokerRow| matches!(row.condition, Condition::Failing | Condition::Withdrawn);
     session.is_crowded.store(roster.brokers.iter().any(fails), Ordering::Relaxed);
     let mut balance = session.balance.lock();
-    (balance.plan, balance.targets) = (roster.plan.clone(), Targets::of(&roster));
+    balance.plan = roster.plan.clone();
+    balance.targets = Targets::of(&roster);
     Ok(roster)
 }
 
@@ -219,8 +221,9 @@ pub(super) async fn read_versions(session: &Session) -> Result<Versions, Lost> {
 }
 
 fn broker(row: &Row) -> BrokerRow {
-    let (listeners, hosts, ports): (Vec<String>, Vec<String>, Vec<i32>) =
-        (row.get(6), row.get(7), row.get(8));
+    let listeners: Vec<String> = row.get(6);
+    let hosts: Vec<String> = row.get(7);
+    let ports: Vec<i32> = row.get(8);
     let endpoint = |((listener, host), port): (_, i32)| Endpoint { listener, host, port: port as u16 };
     let endpoints = listeners.into_iter().zip(hosts).zip(ports).map(endpoint).collect();
     let condition = Condition::ALL.into_iter().find(|it| it.name() == row.get::<_, &str>(10));

@@ -79,7 +79,8 @@ impl Inbox {
     /// Takes as many notices as one statement may fetch.
     fn take(&self) -> Vec<Notice> {
         let (notices, memory) = &mut *self.notices.lock();
-        let (mut taken, mut space) = (Vec::new(), PEER_BYTES_MAX / 4);
+        let mut taken = Vec::new();
+        let mut space = PEER_BYTES_MAX / 4;
         while space > 0
             && let Some(notice) = notices.pop_front()
         {
@@ -95,7 +96,8 @@ impl Calls {
     pub(super) async fn listen(connection: Connection, schema: &Schema) -> Result<Self, Lost> {
         let own = "SELECT pg_backend_pid(), 'ottla_' || replace(gen_random_uuid()::text, '-', '')";
         let own = connection.client.query_typed_one(own, &[]).await?;
-        let (backend, channel): (i32, String) = (own.get(0), own.get(1));
+        let backend: i32 = own.get(0);
+        let channel: String = own.get(1);
         // Commits that notify take turns, so these must not wait for a disk or a standby. The table `parcel` looks empty to
         // the planner, but may have many dead rows.
         let setup = format!(
@@ -119,8 +121,11 @@ impl Calls {
         session: &Session,
         parcels: BTreeMap<IncarnationId, Vec<u8>>,
     ) -> Result<(), Lost> {
-        let (me, number) = (session.incarnation.0, self.next_number.fetch_add(1, Ordering::Relaxed));
-        let (mut receivers, mut texts, mut bodies) = (Vec::new(), Vec::new(), Vec::new());
+        let me = session.incarnation.0;
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        let mut receivers = Vec::new();
+        let mut texts = Vec::new();
+        let mut bodies = Vec::new();
         for (receiver, bytes) in parcels {
             let mut text = format!("{me} {number} {}", bytes.len());
             let needs_row = bytes.len() > ENCLOSED_MAX || self.is_queue_long.load(Ordering::Relaxed);

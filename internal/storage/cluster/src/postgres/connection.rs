@@ -94,7 +94,8 @@ impl Connection {
     /// Connects. The connection ends with the others of its incarnation, and puts notifications into `inbox`.
     pub(super) async fn open(address: &Address, ending: &Ending, inbox: &Arc<Inbox>) -> Result<Self, Error> {
         let (client, mut connection) = address.config.connect(address.tls.clone()).await?;
-        let (ending, inbox) = (ending.clone(), inbox.clone());
+        let ending = ending.clone();
+        let inbox = inbox.clone();
         spawn(async move {
             let messages = async {
                 loop {
@@ -125,7 +126,8 @@ impl Connection {
         address: &Address,
         ending: &Ending,
     ) -> Result<Self, Lost> {
-        let (address, ending) = (address.clone(), ending.clone());
+        let address = address.clone();
+        let ending = ending.clone();
         let opened = run_on(thread, async move { Self::open(&address, &ending, &Arc::default()).await });
         Ok(Self { thread: thread.cloned(), ..opened.await? })
     }

@@ -57,7 +57,8 @@ impl Postgres {
         if session.note_read_only().await? {
             return Err(Lost::only_standbys().into());
         }
-        let (me, node) = (incarnation.0, NODE_ID);
+        let me = incarnation.0;
+        let node = NODE_ID;
         // The lock makes a joining broker wait until it can see the fact. An incarnation without connections is over.
         let begin = format!(
             "DO $$ DECLARE other int; content text; BEGIN

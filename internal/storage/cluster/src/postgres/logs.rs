@@ -175,7 +175,8 @@ pub(super) async fn drop_objects(
     objects: Vec<ObjectId>,
     shards: ShardSet,
 ) -> Result<(), Lost> {
-    let (incarnations, seqs) = (|| column(&objects, |it| it.incarnation.0), || column(&objects, |it| it.seq));
+    let incarnations = || column(&objects, |it| it.incarnation.0);
+    let seqs = || column(&objects, |it| it.seq);
     let statements = vec![
         // Other brokers may drop the same objects. One order of locks avoids deadlocks.
         sql!(
@@ -221,7 +222,8 @@ fn insert_objects(text: &'static str, incarnation: IncarnationId, objects: &[Obj
 
 /// The log's row is locked by now. If the log is deleted, the segment gets no row, and is marked for deletion.
 fn add_segment(row: SegmentRow) -> [Sql; 3] {
-    let (log, size) = (row.log.0.cast_signed(), i64::from(row.size));
+    let log = row.log.0.cast_signed();
+    let size = i64::from(row.size);
     [
         sql!(
             "WITH gone AS (DELETE FROM segment WHERE log = $1 AND end_offset > $2 AND end_offset <= $3 RETURNING life, seq, size),

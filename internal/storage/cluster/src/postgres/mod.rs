@@ -187,7 +187,8 @@ impl Postgres {
     }
 
     fn with(url: &str, password: Option<&str>, node_id: Option<i32>) -> Result<Self, PostgresUrlError> {
-        let (may_create, node_id) = (node_id.is_some(), node_id.unwrap_or(-1));
+        let may_create = node_id.is_some();
+        let node_id = node_id.unwrap_or(-1);
         let created_logs = AtomicU64::new(node_id.unsigned_abs().into());
         Ok(Self(Arc::new(Link {
             target: Target::parse(url, password)?,

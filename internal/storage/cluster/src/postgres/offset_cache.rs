@@ -122,7 +122,8 @@ impl OffsetCache {
             if let Some(CachedGroup { copy: Some(copy), used_at, .. }) = by_id.get_mut(group)
                 && copy.stamps.changed == stamps.changed
             {
-                (copy.stamps.horizon, *used_at) = (stamps.horizon, Instant::now());
+                copy.stamps.horizon = stamps.horizon;
+                *used_at = Instant::now();
                 return Ok(Some(copy.page(from, max, &repeats)));
             }
             // Otherwise Postgres would search a busy group once for each page.
@@ -161,7 +162,8 @@ impl OffsetCache {
         let since = outdated.as_ref().map(|it| it.stamps.horizon);
         let kept = outdated.map(|it| (it.topics, it.memory)).or_else(|| Some((Vec::new(), self.take(0)?)));
         let Some((topics, memory)) = kept else { return Ok(None) };
-        let (mut copy, mut from) = (GroupCopy { stamps, topics, memory }, None);
+        let mut copy = GroupCopy { stamps, topics, memory };
+        let mut from = None;
         loop {
             let rows = session.read(written_since(group, from, since)).await?;
             for row in rows.iter().take(PAGE) {

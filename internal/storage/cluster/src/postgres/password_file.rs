@@ -21,7 +21,9 @@ pub fn find(text: &str, login: [&str; 4]) -> Option<String> {
 
 /// Splits at colons. A backslash makes the next character plain.
 fn fields(line: &str) -> Vec<String> {
-    let (mut fields, mut field, mut chars) = (Vec::new(), String::new(), line.chars());
+    let mut fields = Vec::new();
+    let mut field = String::new();
+    let mut chars = line.chars();
     while let Some(char) = chars.next() {
         match char {
             ':' => fields.push(std::mem::take(&mut field)),

@@ -64,13 +64,15 @@ pub(super) async fn count(target: &Target) -> usize {
     let ask = |host| async move {
         let addresses = &target.addresses(host).await.ok()?;
         let ask = |at: usize| async move {
-            let (address, closer) = (&addresses[at], Closer::default());
+            let address = &addresses[at];
+            let closer = Closer::default();
             let answer = async { run(&Connection::open(address, &closer.0, &Arc::default()).await?).await };
             timeout(address.patience, answer).await.map_err(|_| too_slow(address.patience))?
         };
         first_address(addresses.len(), ask).await.ok()?
     };
-    let (began, mut answers) = (Instant::now(), FuturesUnordered::from_iter((0..target.hosts()).map(ask)));
+    let began = Instant::now();
+    let mut answers = FuturesUnordered::from_iter((0..target.hosts()).map(ask));
     let mut runs = BTreeSet::new();
     while runs.is_empty()
         && let Some(run) = answers.next().await

@@ -28,7 +28,8 @@ impl SearchPath {
 
 /// The last value in the server's arguments. Spaces separate them, and a backslash makes the next character plain.
 fn in_options(options: &str) -> Option<String> {
-    let (mut words, mut chars) = (vec![String::new()], options.chars());
+    let mut words = vec![String::new()];
+    let mut chars = options.chars();
     while let Some(char) = chars.next() {
         match char {
             '\\' => words.last_mut()?.extend(chars.next()),

@@ -28,7 +28,8 @@ impl SecurityStore for Postgres {
         // A change between these queries raises the version, so the broker reads all three again.
         let users = "SELECT name, mechanism, salt, iterations, stored_key, server_key FROM account ORDER BY name, number";
         let users = column(&self.read(sql!(users)).await?, user);
-        let (mut acls, mut quotas) = (Vec::new(), Vec::new());
+        let mut acls = Vec::new();
+        let mut quotas = Vec::new();
         for row in self.read(sql!("SELECT texts FROM acl")).await? {
             acls.push(acl(row.texts(0))?);
         }

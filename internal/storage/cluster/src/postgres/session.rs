@@ -138,7 +138,8 @@ impl Session {
             has_change_tables,
         } = opened;
         let offsets = OffsetCache::new(link.offset_limits().cache_bytes);
-        let ((writes, jobs), ending) = (mpsc::unbounded_channel(), login.server.closer.0.clone());
+        let (writes, jobs) = mpsc::unbounded_channel();
+        let ending = login.server.closer.0.clone();
         spawn(writer::run(writer, incarnation, jobs, ending.clone()));
         Arc::new_cyclic(|this| Self {
             incarnation,
@@ -273,7 +274,9 @@ pub(super) fn too_slow(limit: Duration) -> Lost {
 
 /// `None` if the server is a standby, or is read-only while another one may take writes.
 async fn log_in(address: &Address, link: &Link) -> Result<Option<Login>, Lost> {
-    let (began, closer, inbox) = (Instant::now(), Closer::default(), Arc::default());
+    let began = Instant::now();
+    let closer = Closer::default();
+    let inbox = Arc::default();
     let ask = async {
         let reads = Connection::open(address, &closer.0, &inbox)
             .await
@@ -308,7 +311,8 @@ async fn open_connections(
     incarnation: IncarnationId,
     link: &Link,
 ) -> Result<Option<Opened>, Lost> {
-    let (address, ending) = (&login.server.address, &login.server.closer.0);
+    let address = &login.server.address;
+    let ending = &login.server.closer.0;
     let connect = || {
         Connection::open(address, ending, &login.inbox).map_err(|error| link.target.ambient.explain(error))
     };

@@ -42,7 +42,8 @@ impl Tls {
     pub(super) fn of(parameters: &mut Parameters<'_>, is_local: bool) -> Result<Self, String> {
         let (mode, trust) = mode_and_trust(parameters, is_local)?;
         let is_direct = parameters.get("sslnegotiation").is_some_and(|it| it == "direct");
-        let (mut certificate_file, mut key_file) = (None, None);
+        let mut certificate_file = None;
+        let mut key_file = None;
         if mode != SslMode::Disable && parameters.get("sslcertmode").is_none_or(|it| it != "disable") {
             certificate_file = parameters
                 .file("sslcert")

@@ -120,9 +120,10 @@ impl TopicStore for Postgres {
         topic: NewTopic,
         view: NewTopic,
     ) -> Result<[TopicRow; 2], CreateTopicError> {
-        let (id, names) = (topic.id.0.to_vec(), vec![topic.name.clone(), view.name.clone()]);
-        let ((topic_names, topic_values), (view_names, view_values)) =
-            (to_arrays(&topic.settings), to_arrays(&view.settings));
+        let id = topic.id.0.to_vec();
+        let names = vec![topic.name.clone(), view.name.clone()];
+        let (topic_names, topic_values) = to_arrays(&topic.settings);
+        let (view_names, view_values) = to_arrays(&view.settings);
         let insert = sql!(
             concat!("INSERT INTO topic SELECT new.*, $8, value
              FROM counter, (VALUES ($1::bytea, ($2::text[])[1], $3::bytea[], $4::bytea[]), ($5, ($2::text[])[2], $6, $7)) new

@@ -102,7 +102,8 @@ fn decide(row: &TransactionRow, outcome: Outcome) -> [Sql; 3] {
     // If the decision has raised the epoch, its markers fence the producer that wrote the batches.
     let raised =
         |previous: ProducerInstance| ProducerInstance::new(previous.id.0, previous.epoch.0.saturating_add(1));
-    let (producer, is_commit) = (row.previous.map_or(row.producer, raised), outcome == Outcome::Commit);
+    let producer = row.previous.map_or(row.producer, raised);
+    let is_commit = outcome == Outcome::Commit;
     [
         sql!(
             "WITH ended AS (DELETE FROM txn_partition WHERE txn = $1 RETURNING topic, partition)

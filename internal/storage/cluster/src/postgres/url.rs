@@ -101,7 +101,8 @@ impl Target {
                 "write each ? in the password as %3F, and each @ but the one before the host as %40".into()
             );
         }
-        let (place, mut parameters) = (to_config(place)?, Parameters::parse(query, variables)?);
+        let place = to_config(place)?;
+        let mut parameters = Parameters::parse(query, variables)?;
         let mut config = to_config(&parameters.for_library())?;
         let user =
             parameters.in_url("user").or(place.get_user()).filter(|it| !it.is_empty()).map(String::from);
@@ -166,7 +167,8 @@ impl Target {
     /// Looks a host up. tokio-postgres would try all hosts and addresses itself, but limits only the time for the TCP connection.
     pub(super) async fn addresses(&self, host: usize) -> Result<Vec<Address>, String> {
         let server = &self.servers[host];
-        let (mut ips, mut is_remembered) = (vec![server.ip], false);
+        let mut ips = vec![server.ip];
+        let mut is_remembered = false;
         if server.needs_lookup() {
             let name = &server.name;
             let found = timeout(LOOKUP_MAX, self.names.look_up(name, server.port)).await;
@@ -203,7 +205,8 @@ impl Target {
             config.hostaddr(ip);
         }
         if let Some(file) = &self.password_file {
-            let (user, port) = (self.config.get_user().unwrap_or_default(), port.to_string());
+            let user = self.config.get_user().unwrap_or_default();
+            let port = port.to_string();
             let login = [name.as_str(), &port, self.database(), user];
             if let Some(password) = password_file::find(&read_passwords(file)?, login) {
                 config.password(password);
@@ -235,7 +238,9 @@ fn locate(
     let has_host = !names.is_empty() || parameters.in_url("host").is_some();
     let value = |name: &str| parameters.get(name).filter(|_| !has_host || parameters.in_url(name).is_some());
     let list = |name| Vec::from_iter(value(name).iter().flat_map(|it| it.split(',')).map(String::from));
-    let (further, ips, mut ports) = (list("host"), list("hostaddr"), place.get_ports().to_vec());
+    let further = list("host");
+    let ips = list("hostaddr");
+    let mut ports = place.get_ports().to_vec();
     if ports.is_empty() || parameters.in_url("port").is_some() {
         ports.truncate(if further.is_empty() { 0 } else { names.len() });
         for port in list("port") {
@@ -386,8 +391,8 @@ mod tests {
         std::fs::create_dir(home.path().join(".postgresql")).unwrap();
         let files = [".postgresql/root.crt", ".postgresql/postgresql.crt", ".pgpass"];
         files.iter().for_each(|file| std::fs::write(home.path().join(file), [0]).unwrap());
-        let (url, variables) =
-            ("postgres://me@a/db?sslmode=require", format!("HOME={}", home.path().display()));
+        let url = "postgres://me@a/db?sslmode=require";
+        let variables = format!("HOME={}", home.path().display());
         let warnings = parse(url, &variables).unwrap().warnings.concat();
         assert!(files.iter().all(|file| warnings.contains(file)), "{warnings}");
         assert!(

@@ -104,7 +104,8 @@ async fn transact(
     let texts = Vec::from_iter(statements().chain([&commit, &rollback]).map(|sql| sql.text));
     connection.prepare_all(texts).await.map_err(|error| Failure::Lost(error.into()))?;
     // A prepared statement is sent when it is first polled. It fails at once if its parameters cannot be encoded.
-    let (mut calls, mut last) = (Vec::new(), &commit);
+    let mut calls = Vec::new();
+    let mut last = &commit;
     for sql in statements() {
         let mut call = Box::pin(maybe_done(connection.query(sql)));
         let _ = call.as_mut().now_or_never();

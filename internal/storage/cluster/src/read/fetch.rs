@@ -30,7 +30,8 @@ impl Reader {
         placed: &Placed,
     ) -> Result<Bytes, FetchError> {
         let (spot, range) = (self.state.read().logs.objects().spot(*placed), placed.run.range());
-        let (runs, request) = (slice::from_ref(&spot), ReadRequest::new(placed.run.base, range.len()));
+        let runs = slice::from_ref(&spot);
+        let request = ReadRequest::new(placed.run.base, range.len());
         let demand = Demand {
             runs,
             needed: 1,
@@ -73,7 +74,8 @@ impl Reader {
                 memory = self.bucket.reserve(block.range.len()).await;
             }
             self.untaken.pause().await;
-            let (began, is_inline) = (Instant::now(), block.kind == Kind::Row);
+            let began = Instant::now();
+            let is_inline = block.kind == Kind::Row;
             let bytes = self.bucket.download(incarnation, block.object, is_inline, block.range.clone()).await;
             match &bytes {
                 Ok(_) => self.cache.note_loaded(block, began.elapsed()),
@@ -128,7 +130,8 @@ impl Reader {
         incarnation: &Incarnation,
         row: SegmentRow,
     ) -> Result<Directory, FetchError> {
-        let (size, len) = (row.size as usize, row.size as usize + row.directory_len as usize);
+        let size = row.size as usize;
+        let len = row.size as usize + row.directory_len as usize;
         if len > SMALL_SEGMENT_BYTES {
             return self
                 .bucket

@@ -141,7 +141,8 @@ impl ClusterLog {
         incarnation: &Incarnation,
         request: ReadRequest,
     ) -> Result<Plan, ReadError> {
-        let (located, offset) = (self.locate_own(request, DOWNLOADED_RUNS_MAX)?, request.offset);
+        let located = self.locate_own(request, DOWNLOADED_RUNS_MAX)?;
+        let offset = request.offset;
         if matches!(located.location, Location::Beyond) {
             return self.refuse_beyond(incarnation, request).await;
         }
@@ -186,7 +187,8 @@ impl ClusterLog {
         let _memory = self.reserve_or_shorten(&mut demand);
         let claims = self.reader.cache.claim(demand);
         let fetch = |index: usize| {
-            let (placed, claim) = (&plan.runs[index].placed, &claims[index]);
+            let placed = &plan.runs[index].placed;
+            let claim = &claims[index];
             as_own_holder(async move { (index, self.reader.fetch_claimed(incarnation, placed, claim).await) })
         };
         let mut collector = Collector::new(request, plan.bounds, plan.end);
@@ -328,7 +330,8 @@ impl ClusterLog {
     fn locate_own(&self, request: ReadRequest, runs_max: usize) -> Result<Located, ReadError> {
         let offset = request.offset;
         self.look(|content| {
-            let (bounds, end) = (content.bounds(), request.end.min(content.end));
+            let bounds = content.bounds();
+            let end = request.end.min(content.end);
             let location = if offset < content.start {
                 return Err(ReadError::OutOfRange { offset, bounds });
             } else if offset < content.next_start {
@@ -426,7 +429,8 @@ pub(super) fn select(
     end: Offset,
     runs_max: usize,
 ) -> Vec<Placed> {
-    let (mut selected, mut bytes) = (Vec::<Placed>::new(), 0);
+    let mut selected = Vec::<Placed>::new();
+    let mut bytes = 0;
     for placed in runs.take(runs_max).take_while(|placed| placed.run.base < end) {
         if selected.last().is_some_and(|last| last.run.next != placed.run.base) {
             break;
@@ -449,7 +453,8 @@ impl Collector {
 
     /// Takes the wanted batches of a run. Returns whether it took all that follow the offset.
     fn add(&mut self, placed: &Placed, run: &Bytes, block: &Arc<Block>) -> Result<bool, ReadError> {
-        let (mut start, mut at) = (0, 0);
+        let mut start = 0;
+        let mut at = 0;
         while at < run.len() {
             let header = BatchHeader::parse(&run[at..]).ok().filter(|header| header.length <= run.len() - at);
             let header = header.ok_or_else(|| FetchError::damaged(placed).at(self.next))?;

@@ -57,7 +57,9 @@ impl ClusterLog {
     where
         W: Future<Output = Result<T, ReadError>> + Send + 'static,
     {
-        let (result, reader, id) = (self.reader.tasks.run(work), self.reader.clone(), self.id());
+        let result = self.reader.tasks.run(work);
+        let reader = self.reader.clone();
+        let id = self.id();
         async move {
             let result = result.await.unwrap_or(Err(ReadError::Moved));
             if let Err(ReadError::Damaged { offset, .. }) = &result {

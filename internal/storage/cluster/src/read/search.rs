@@ -36,7 +36,8 @@ struct Outline {
 
 impl ClusterLog {
     pub(crate) async fn search_time(&self, wanted: TimeQuery) -> Result<Option<FoundRecord>, ReadError> {
-        let (incarnation, outline) = (self.incarnation()?, self.outline()?);
+        let incarnation = self.incarnation()?;
+        let outline = self.outline()?;
         let time = match wanted {
             TimeQuery::AtOrAfter(time) => time.max(TimestampMs(0)),
             TimeQuery::Greatest => self.greatest_time(&incarnation, &outline).await?.max(TimestampMs(0)),
@@ -78,7 +79,8 @@ impl ClusterLog {
     }
 
     async fn search_aborted(&self, mut search: AbortedSearch) -> Result<AbortedSearch, ReadError> {
-        let (incarnation, from) = (self.incarnation()?, search.range().start);
+        let incarnation = self.incarnation()?;
+        let from = search.range().start;
         let (cut, recent) = self.look(|content| (content.cut, content.aborted.clone()))?;
         let mut query = SegmentQuery { with_aborted: true, ..SegmentQuery::after(self.id(), from) };
         let mut flow = ControlFlow::Continue(());
@@ -98,7 +100,8 @@ impl ClusterLog {
         }
         while flow.is_continue() && query.after < cut {
             // Merging may have joined the next segment with one that was considered already.
-            let (after, mut aborted) = (query.after, Vec::new());
+            let after = query.after;
+            let mut aborted = Vec::new();
             if let Some(row) = self.next_segments(&incarnation, &mut query, cut, 1).await?.pop() {
                 let segment =
                     self.reader.open_segment(&incarnation, row).await.map_err(|error| error.at(from))?;
@@ -123,9 +126,11 @@ impl ClusterLog {
 
     /// The runs behind the segments count as one more.
     pub(super) async fn list_segments(&self) -> Result<Vec<(Offset, TimestampMs)>, ReadError> {
-        let (incarnation, Outline { start, cut, runs, .. }) = (self.incarnation()?, self.outline()?);
+        let incarnation = self.incarnation()?;
+        let Outline { start, cut, runs, .. } = self.outline()?;
         let or_written = |time: TimestampMs, written| if time.0 < 0 { written } else { time };
-        let (mut query, mut listed) = (SegmentQuery::after(self.id(), start), Vec::new());
+        let mut query = SegmentQuery::after(self.id(), start);
+        let mut listed = Vec::new();
         while let rows @ [_, ..] = &self.next_segments(&incarnation, &mut query, cut, PAGE).await?[..] {
             listed.extend(
                 rows.iter().map(|row| (row.base.max(start), or_written(row.max_time, row.written_at))),
@@ -178,7 +183,9 @@ impl ClusterLog {
         incarnation: &Incarnation,
         outline: &Outline,
     ) -> Result<TimestampMs, ReadError> {
-        let (start, mut greatest, mut runs) = (outline.start, TimestampMs::NONE, outline.runs.clone());
+        let start = outline.start;
+        let mut greatest = TimestampMs::NONE;
+        let mut runs = outline.runs.clone();
         let mut query = SegmentQuery::after(self.id(), start);
         while let rows @ [_, ..] = &self.next_segments(incarnation, &mut query, outline.cut, PAGE).await?[..]
         {
@@ -218,8 +225,8 @@ impl ClusterLog {
                 if so_far.is_some() {
                     return Ok(so_far);
                 }
-                let (found, leader_epoch) =
-                    (worker.find_by_time(batch, start, time)?, batch.header().leader_epoch);
+                let found = worker.find_by_time(batch, start, time)?;
+                let leader_epoch = batch.header().leader_epoch;
                 Ok(found.map(|(offset, timestamp)| FoundRecord { offset, timestamp, leader_epoch }))
             };
             if let Some(found) = self.search_run(incarnation, placed, first).await? {
@@ -236,7 +243,8 @@ impl ClusterLog {
         placed: &Placed,
         step: impl Fn(&Worker, &RecordBatch, Option<T>) -> Result<Option<T>, ConvertError> + Send + 'static,
     ) -> Result<Option<T>, ReadError> {
-        let (base, limits) = (placed.run.base, self.reader.workers.limits());
+        let base = placed.run.base;
+        let limits = self.reader.workers.limits();
         let bytes = self.fetch_moved(incarnation, placed).await.map_err(|error| error.at(base))?;
         // The run counts as a download until the job starts, so that searches cannot pile up runs. A second attempt must not
         // hold that memory: it may wait for a writer, which may wait for the downloads of a merge.

@@ -61,7 +61,8 @@ impl Append {
         let mut bytes = BytesMut::from(batch);
         let mut copy = BatchMut::parse(&mut bytes).ok().filter(|it| it.header().last_offset_delta >= 0)?;
         stamp.apply(&mut copy);
-        let (header, (ticket, answer)) = (*copy.header(), Ticket::new());
+        let header = *copy.header();
+        let (ticket, answer) = Ticket::new();
         let view_batch = order_view.map(|log| {
             let mut bytes = bytes.clone();
             let mut view_batch = BatchMut::parse(&mut bytes).expect("it was parsed above");

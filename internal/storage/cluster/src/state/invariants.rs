@@ -47,7 +47,8 @@ impl Owners {
         let mut counts = BTreeMap::<ObjectId, (u32, u32)>::new();
         for (id, len) in uses(&self.logs) {
             let (users, bytes) = counts.entry(id).or_default();
-            (*users, *bytes) = (*users + 1, *bytes + len);
+            *users += 1;
+            *bytes += len;
         }
         for (id, object) in self.logs.objects().iter() {
             let counted = counts.remove(id).unwrap_or_default();

@@ -126,7 +126,8 @@ impl State {
             pending: PendingBatches::new(options.inline_bytes_per_second, limits, &signals, &received),
             open: OpenLogs::default(),
         });
-        let (counters, recounts) = (Counters::default(), options.recounts);
+        let counters = Counters::default();
+        let recounts = options.recounts;
         Self { owners, signals, counters, received, status, cache, faults, recounts }
     }
 

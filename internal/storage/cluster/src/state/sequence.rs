@@ -130,7 +130,8 @@ impl Owners {
 
     /// Puts a batch into a draft, unless it is a duplicate. Returns its answer, and the end at which that is due.
     fn place(&mut self, append: &mut Append, capacity: &Capacity) -> Result<(Appended, Offset), AppendError> {
-        let (log, mut header) = (append.log, append.header);
+        let log = append.log;
+        let mut header = append.header;
         let epoch = self.epoch(log).ok_or_else(|| match capacity.is_closed {
             false => AppendError::NotLeader,
             true => AppendError::Failed("it was shut down".into()),
@@ -147,8 +148,10 @@ impl Owners {
             return Err(error);
         }
         let empty = Content::default();
-        let (content, producers) = (self.logs.get(log).unwrap_or(&empty), self.logs.producers());
-        let (base_offset, log_start) = (content.next, content.start);
+        let content = self.logs.get(log).unwrap_or(&empty);
+        let producers = self.logs.producers();
+        let base_offset = content.next;
+        let log_start = content.start;
         if Sender::of(&header).is_some()
             && let Sequenced::Duplicate { base_offset, append_time } =
                 self.pending.check_sequence(producers, log, &header, append.terms.may_overtake)?
@@ -171,7 +174,8 @@ impl Owners {
         let way = self.pending.choose_way(append, queued, self.logs.objects().runs(), capacity)?;
         self.logs.check_copy(log, &header, append.stamp, base_offset)?;
 
-        let (is_window_full, stamp) = (self.pending.fills_window(log), append.stamp);
+        let is_window_full = self.pending.fills_window(log);
+        let stamp = append.stamp;
         let add = |state: &mut Self, log, header: &mut BatchHeader, bytes| {
             header.leader_epoch = epoch;
             state.logs.assign_offsets(log, header, way == Way::Large, stamp, capacity.now);
@@ -207,8 +211,8 @@ impl Owners {
 
     /// Whether a batch is transactional, and the log has no open transaction of its producer in its epoch.
     fn needs_admission(&self, log: LogId, header: &BatchHeader) -> bool {
-        let (ProducerInstance { id, epoch }, producers) =
-            (ProducerInstance::of(header), self.logs.producers());
+        let ProducerInstance { id, epoch } = ProducerInstance::of(header);
+        let producers = self.logs.producers();
         header.is_transactional()
             && !(producers.is_pinned(log, id) && producers.epoch(log, id) == Some(epoch))
     }

@@ -26,25 +26,31 @@ pub(crate) struct Snapshot {
 impl Snapshot {
     /// `None` if this broker does not serve the log, or the log is empty.
     pub(crate) fn of(state: &Owners, log: LogId) -> Option<Self> {
-        let (epoch, content) = (state.epoch(log)?, state.logs.get(log)?);
+        let epoch = state.epoch(log)?;
+        let content = state.logs.get(log)?;
         let saved = LogState {
             epochs: content.epochs.clone(),
             open: content.open.iter().collect(),
             aborted: content.aborted.clone(),
             producers: state.logs.producers().entries(log, None, usize::MAX),
         };
-        let (start, cut, state_end) = (content.start, content.cut, content.end);
+        let start = content.start;
+        let cut = content.cut;
+        let state_end = content.end;
         let row = LogRow { id: log, start, cut, segment_bytes: 0, state_end, state: saved.encode() };
         Some(Self { row, epoch, next: content.next, is_unchanged: false })
     }
 
     /// The same for a merge of runs before `end` that makes no segment. The row changes only if it lacks something from them.
     pub(crate) fn for_merge(state: &Owners, log: LogId, end: Offset) -> Option<Self> {
-        let (epoch, content) = (state.epoch(log)?, state.logs.get(log)?);
+        let epoch = state.epoch(log)?;
+        let content = state.logs.get(log)?;
         if content.has_unsaved_state_before(end) {
             return Self::of(state, log);
         }
-        let (start, cut, state_end) = (content.start, content.cut, content.end);
+        let start = content.start;
+        let cut = content.cut;
+        let state_end = content.end;
         let row = LogRow { id: log, start, cut, segment_bytes: 0, state_end, state: Default::default() };
         Some(Self { row, epoch, next: Offset::ZERO, is_unchanged: true })
     }

@@ -39,7 +39,8 @@ pub(super) async fn find_missing(
     if bucket.is_database() || meta.recent_loss(WITHIN).await?.is_none() {
         return pending().await;
     }
-    let (until, mut searched) = (Instant::now() + WITHIN, ShardSet::EMPTY);
+    let until = Instant::now() + WITHIN;
+    let mut searched = ShardSet::EMPTY;
     while Instant::now() < until {
         sleep(PAUSE).await;
         let served = *state.read().shards.served();
@@ -77,7 +78,8 @@ async fn search(
             note(log, end);
         }
     }
-    let (mut listing, mut after) = (Listing { bucket, page: None }, ObjectId::default());
+    let mut listing = Listing { bucket, page: None };
+    let mut after = ObjectId::default();
     while let rows @ [.., last] = &meta.segments_by_object(shards, after).await?[..] {
         after = last.object;
         for row in rows {
@@ -92,7 +94,8 @@ async fn search(
 
 /// The object, the log and the end of each run in the bucket that is not in a segment.
 fn uploaded_runs(state: &State, shards: &ShardSet) -> BTreeSet<(ObjectId, LogId, Offset)> {
-    let (state, mut runs) = (state.read(), BTreeSet::new());
+    let state = state.read();
+    let mut runs = BTreeSet::new();
     for (log, content) in state.logs.all().iter().filter(|(log, _)| shards.has_log(**log)) {
         let uploaded = content.runs_after(content.start).filter(|it| !it.is_inline);
         runs.extend(uploaded.map(|it| (it.object, *log, it.run.next)));

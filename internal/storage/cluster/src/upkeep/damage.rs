@@ -134,8 +134,8 @@ impl<'a> Examiner<'a> {
 
     /// Adds or replaces a finding. It keeps the origin of the one that it replaces.
     pub(super) fn note(&mut self, mut finding: Finding) {
-        let (key, mut confirmed) =
-            ((finding.log, finding.offsets.end), self.upkeep.reader.suspects.confirmed.lock());
+        let key = (finding.log, finding.offsets.end);
+        let mut confirmed = self.upkeep.reader.suspects.confirmed.lock();
         let earlier = confirmed.get(&key).map(|it| &it.finding);
         finding.origin = finding.origin.or(earlier.and_then(|it| it.origin));
         if let Some((object, _)) = finding.origin {
@@ -289,7 +289,8 @@ impl<'a> Examiner<'a> {
     }
 
     async fn read(&self, placed: &Placed) -> Result<Bytes, FetchError> {
-        let (bucket, run) = (&self.upkeep.bucket, placed.run);
+        let bucket = &self.upkeep.bucket;
+        let run = placed.run;
         let _memory = bucket.reserve(run.len as usize).await;
         let bytes = bucket.download(self.incarnation, placed.object, placed.is_inline, run.range()).await?;
         if crc32c(&bytes) == run.crc { Ok(bytes) } else { Err(FetchError::damaged(placed)) }

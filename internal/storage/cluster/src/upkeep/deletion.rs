@@ -124,7 +124,8 @@ pub(super) async fn keep_sweeping(upkeep: &Upkeep, incarnation: &Incarnation) ->
 impl Sweep<'_> {
     /// Deletes some dead objects, and then their rows. Returns whether it made progress.
     async fn delete_dead(&mut self, delay: Duration) -> Result<bool, Lost> {
-        let (meta, bucket) = (&self.incarnation.meta, self.bucket);
+        let meta = &self.incarnation.meta;
+        let bucket = self.bucket;
         let mut dead = meta.dead_objects(delay, self.refused).await?;
         // A page that is shorter than another one ends the pass.
         self.longest_page = self.longest_page.max(dead.len());
@@ -132,7 +133,8 @@ impl Sweep<'_> {
             && dead.len() < self.longest_page
             && self.pass_began.elapsed() >= RETRY_AFTER.min(delay)
         {
-            (self.refused, self.pass_began) = (0, Instant::now());
+            self.refused = 0;
+            self.pass_began = Instant::now();
             return Ok(true);
         }
         if dead.is_empty() {
@@ -147,7 +149,8 @@ impl Sweep<'_> {
         match bucket.call(BucketCall::Delete, dead.len() * each, ATTEMPTS, delete).await {
             Ok(()) => self.note_deleted(),
             Err(ObjectError::Undeleted { keys, why }) => {
-                let (count, example) = (keys.len(), keys.first().map_or("", String::as_str));
+                let count = keys.len();
+                let example = keys.first().map_or("", String::as_str);
                 let detail = format!("old objects such as {example} stay: {why}");
                 self.conditions.raise(&NOT_DELETED, Case::of_broker(&detail));
                 self.refused += count;
@@ -175,7 +178,9 @@ impl Sweep<'_> {
 
     /// Marks some orphaned uploads of a dead incarnation for deletion: those that never got a row. Returns whether it made progress.
     async fn find_orphans(&mut self, age: Duration) -> Result<bool, Lost> {
-        let (meta, bucket, after) = (&self.incarnation.meta, self.bucket, self.last_key.take());
+        let meta = &self.incarnation.meta;
+        let bucket = self.bucket;
+        let after = self.last_key.take();
         if after.is_none() {
             self.last_listed = meta.unswept_incarnation(age, self.last_listed).await?;
         }

@@ -51,7 +51,8 @@ type Spare = Mutex<Option<(BytesMut, Reservation)>>;
 
 /// Merges whatever is due.
 pub(super) async fn keep_merging(upkeep: &Upkeep, incarnation: &Incarnation) -> Result<Infallible, Lost> {
-    let (mut planner, spare) = (Planner::default(), Spare::default());
+    let mut planner = Planner::default();
+    let spare = Spare::default();
     let mut retried_at = Instant::now();
     loop {
         drop_unused(&upkeep.state, incarnation).await?;
@@ -68,7 +69,8 @@ pub(super) async fn keep_merging(upkeep: &Upkeep, incarnation: &Incarnation) -> 
             upkeep.cache.set_size(upkeep.limits.cache.saturating_sub(index_bytes));
             (planner.plan(upkeep, &state), state.logs.objects().runs())
         };
-        let (spare, was_tight) = (&spare, is_tight(planned_runs, upkeep.limits.runs));
+        let spare = &spare;
+        let was_tight = is_tight(planned_runs, upkeep.limits.runs);
         let merges = Vec::from_iter(jobs.into_iter().map(|job| {
             as_own_holder(async move {
                 // Producers are about to wait, so the rest of the plan gives way to one that frees the index.
@@ -121,9 +123,12 @@ async fn merge(
     job: Job,
     spare: &Spare,
 ) -> Result<bool, FetchError> {
-    let (mut runs, mut logs, mut written_at) = (job.runs, Vec::<Snapshot>::new(), upkeep.time.wall());
+    let mut runs = job.runs;
+    let mut logs = Vec::<Snapshot>::new();
+    let mut written_at = upkeep.time.wall();
     // A round of compaction can take long. So a job does not wait for its memory, and gets smaller instead.
-    let (space, mut wanted) = (upkeep.merging.total().saturating_sub(upkeep.cleaning.reserved.bytes()), 0);
+    let space = upkeep.merging.total().saturating_sub(upkeep.cleaning.reserved.bytes());
+    let mut wanted = 0;
     let fits = |(_, placed): &&(LogId, Placed)| {
         wanted += placed.run.len as usize;
         wanted <= space
@@ -187,7 +192,9 @@ async fn merge(
         let at = directory.size() as usize;
         directory.push_checked(*log, placed.run, &bytes[at..at + placed.run.len as usize]);
     }
-    let (id, encoded, size) = (incarnation.new_object(), directory.encode(), directory.size());
+    let id = incarnation.new_object();
+    let encoded = directory.encode();
+    let size = directory.size();
     let max_time = runs.iter().map(|(_, placed)| placed.run.max_time).max().unwrap_or(TimestampMs::NONE);
     let lifetime =
         if job.is_segment { upkeep.segment_lifetime(log, max_time) } else { upkeep.merged_lifetime() };

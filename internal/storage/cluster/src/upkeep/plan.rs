@@ -139,7 +139,8 @@ impl Planner {
 
     /// Cuts logs early if no join can free the index: each log keeps one run, and all its long ones.
     fn force_cuts(&mut self, input: &MergeInput<'_>, is_tight: bool) -> Vec<Job> {
-        let (most, logs) = (input.upkeep.limits.runs, || input.logs(LogId(0)));
+        let most = input.upkeep.limits.runs;
+        let logs = || input.logs(LogId(0));
         if is_tight || logs().count() > most / 2 {
             self.cut(input, &|_| true)
         } else if logs().map(|(_, content)| long_runs(content)).sum::<usize>() > most / RELIEF_DIVISOR {
@@ -166,7 +167,8 @@ impl Planner {
             Some(0) => return input.sort(true),
             Some(top) => top,
         };
-        let (mut logs, mut gain) = (Vec::new(), 0);
+        let mut logs = Vec::new();
+        let mut gain = 0;
         for (log, content) in input.logs_in_turn(self.relieving.take()) {
             if gain >= wanted.max(input.relief()) {
                 self.relieving = Some(log);
@@ -184,7 +186,8 @@ impl Planner {
 
     /// Cuts the logs that are due, and those for which `may_force` holds if they have many runs.
     fn cut(&mut self, input: &MergeInput<'_>, may_force: &dyn Fn(&Content) -> bool) -> Vec<Job> {
-        let (from, size) = (self.cutting.take(), input.merged_bytes());
+        let from = self.cutting.take();
+        let size = input.merged_bytes();
         let average = input.state.logs.objects().runs() / input.state.logs.all().len().max(1);
         let mut jobs = Vec::new();
         for (log, content) in input.logs_in_turn(from) {
@@ -290,9 +293,12 @@ impl MergeInput<'_> {
             runs.filter(|(_, placed)| (placed.level == 0 || placed.is_inline) && needs_sort(placed))
         };
         let mut objects: BTreeMap<ObjectId, &Stored> = BTreeMap::new();
-        let (mut runs, mut logs, mut last_log) = (0, 0, None);
+        let mut runs = 0;
+        let mut logs = 0;
+        let mut last_log = None;
         for (log, placed) in fresh() {
-            (runs, logs) = (runs + 1, logs + usize::from(last_log.replace(log) != Some(log)));
+            runs += 1;
+            logs += usize::from(last_log.replace(log) != Some(log));
             objects.extend(
                 self.state
                     .logs
@@ -310,12 +316,15 @@ impl MergeInput<'_> {
 
         // Each sort leaves a run in each log. If half of the index cannot hold a level of them, sorts must be rarer.
         let patience = (2 * logs * JOIN_RUNS).div_ceil(self.upkeep.limits.runs.max(1)).clamp(1, PATIENCE_MAX);
-        let (most, most_bytes) =
-            (self.upkeep.options.merge_objects * patience, INLINE_BYTES * patience as u64);
-        let (mut uploads, mut rows, mut row_bytes) = (0, 0, 0);
+        let most = self.upkeep.options.merge_objects * patience;
+        let most_bytes = INLINE_BYTES * patience as u64;
+        let mut uploads = 0;
+        let mut rows = 0;
+        let mut row_bytes = 0;
         let full_at = oldest.iter().position(|(_, object)| {
             if object.is_inline {
-                (rows, row_bytes) = (rows + 1, row_bytes + u64::from(object.size));
+                rows += 1;
+                row_bytes += u64::from(object.size);
             } else {
                 uploads += 1;
             }
@@ -441,7 +450,8 @@ fn joint(state: &Owners, content: &Content, at: usize, Joining { size, only_rows
         (placed.run.len < SHORT && (placed.is_inline || !only_rows) && !state.logs.is_damaged(placed))
             .then_some(placed)
     };
-    let (first, second) = (short(at)?, short(at + 1)?);
+    let first = short(at)?;
+    let second = short(at + 1)?;
     (first.run.next == second.run.base && (first.run.len + second.run.len) as usize <= size)
         .then_some(first.level.max(second.level))
 }
@@ -479,7 +489,8 @@ fn is_joinable(
 
 /// Divides runs into jobs of this size. Also returns the log of the first run that did not fit into the plan.
 fn pack<'a>(runs: impl Iterator<Item = (LogId, &'a Placed)>, size: usize) -> (Vec<Job>, Option<LogId>) {
-    let (mut jobs, mut logs) = (Vec::<Job>::new(), 0);
+    let mut jobs = Vec::<Job>::new();
+    let mut logs = 0;
     for (log, placed) in runs {
         let is_new_log = jobs.last().and_then(|job| job.runs.last()).is_none_or(|(last, _)| *last != log);
         logs += usize::from(is_new_log);

@@ -70,7 +70,8 @@ impl Limit {
         let excess = self.excess.and_then(|excess| excess.checked_sub(size.into()));
         let goes = excess.is_some() || newest.zip(self.time).is_some_and(|(newest, limit)| newest < limit);
         if goes {
-            (self.start, self.excess) = (self.start.max(end), excess);
+            self.start = self.start.max(end);
+            self.excess = excess;
         }
         if excess.is_some() {
             self.start_by_size = self.start;
@@ -118,7 +119,8 @@ async fn expire(
     logs: &[LogId],
     failures: &mut Vec<Case>,
 ) -> Result<Vec<LogId>, Lost> {
-    let (mut limits, mut queries) = (Vec::new(), Vec::new());
+    let mut limits = Vec::new();
+    let mut queries = Vec::new();
     {
         let state = upkeep.state.read();
         for log in logs {
@@ -178,7 +180,8 @@ pub(super) async fn expire_before(
     starts: Vec<(ClusterLog, Offset)>,
     by: DeletedBy,
 ) -> Result<Vec<LogId>, Lost> {
-    let (mut snapshots, mut deleted) = (Vec::new(), Vec::new());
+    let mut snapshots = Vec::new();
+    let mut deleted = Vec::new();
     for (log, start) in starts {
         let snapshot = Snapshot::of(&upkeep.state.read(), log.id());
         // A group may have been reset since the limit was computed.
@@ -218,7 +221,8 @@ pub(crate) async fn delete_records(
         )
     };
     let Some(mut snapshot) = snapshot else { return Ok(Offset::ZERO) };
-    let (has_moved, start) = (snapshot.start_at(offset), snapshot.row.start);
+    let has_moved = snapshot.start_at(offset);
+    let start = snapshot.row.start;
     if !has_moved {
         return Ok(start);
     }

@@ -32,7 +32,8 @@ pub(super) async fn save(
     state.wait_for(|state| !logs.iter().any(|log| log.is_ahead(state))).await;
     let _staying = incarnation.moving.read().await;
     let Some(number) = state.begin_change(&logs) else { return Ok(false) };
-    let (mut _swap, mut merged) = (None, None);
+    let mut _swap = None;
+    let mut merged = None;
     let mut change = Change { logs: Snapshot::changed_rows(&logs).cloned().collect(), ..Change::default() };
     match &addition {
         Some(Addition::Merged(row, directory)) => {

@@ -72,7 +72,8 @@ pub(super) async fn keep_scrubbing(upkeep: &Upkeep, incarnation: &Incarnation) -
     sleep(FIRST_PAUSE).await;
     let mut since = None;
     loop {
-        let (began, now) = (Instant::now(), upkeep.time.wall());
+        let began = Instant::now();
+        let now = upkeep.time.wall();
         let since = since.replace(now).unwrap_or(now);
         let is_complete =
             scrub.round(&|object| interval.is_some_and(|it| is_due(object, it, since, now))).await?;
@@ -103,7 +104,8 @@ impl Scrub<'_> {
         self.dollars_per_second = bytes.max(COUNTED_BYTES_MIN) as f64 * DOLLARS_PER_BYTE_SECOND;
         self.is_listing_failed = false;
         let mut is_complete = true;
-        let (suspects, mut after) = (&self.upkeep.reader.suspects, ObjectId::default());
+        let suspects = &self.upkeep.reader.suspects;
+        let mut after = ObjectId::default();
         while bytes > 0
             && let rows @ [.., last] = &self.incarnation.meta.segments_by_object(shards, after).await?[..]
         {
@@ -128,13 +130,15 @@ impl Scrub<'_> {
 
     /// The objects must come in the order of their keys.
     async fn is_listed(&mut self, object: ObjectId) -> bool {
-        let (bucket, key) = (&self.upkeep.bucket, object.key());
+        let bucket = &self.upkeep.bucket;
+        let key = object.key();
         self.page
             .take_if(|(id, keys)| *id != object.incarnation || keys.last().is_some_and(|last| *last < key));
         if self.page.is_none() && !self.is_listing_failed {
             // A store that does not sort needs many requests for one page.
             let requests = || bucket.calls.lock()[BucketCall::List as usize].requests;
-            let (before, previous) = (requests(), ObjectId { seq: object.seq - 1, ..object }.key());
+            let before = requests();
+            let previous = ObjectId { seq: object.seq - 1, ..object }.key();
             let keys = bucket.list(&object.incarnation.prefix(), Some(&previous), LIST_ATTEMPTS).await;
             self.is_listing_failed = keys.is_err();
             self.page = keys.ok().map(|keys| (object.incarnation, keys));
@@ -155,7 +159,8 @@ impl Scrub<'_> {
         // Consumers keep most of the memory for downloads.
         let size = DOWNLOAD_MAX.min(limits.loading / 3);
         while let Some((_, first)) = runs.next() {
-            let (mut together, mut range) = (vec![first], first.range());
+            let mut together = vec![first];
+            let mut range = first.range();
             while let Some((_, run)) = runs.next_if(|(_, run)| run.range().end <= range.start + size) {
                 range.end = run.range().end;
                 together.push(run);
@@ -175,7 +180,8 @@ impl Scrub<'_> {
     /// Waits until the scrub has saved this many dollars.
     async fn pay(&mut self, price: f64) {
         let earned = self.counted_at.elapsed().as_secs_f64() * self.dollars_per_second;
-        (self.savings, self.counted_at) = ((self.savings + earned).min(SAVINGS_MAX) - price, Instant::now());
+        self.savings = (self.savings + earned).min(SAVINGS_MAX) - price;
+        self.counted_at = Instant::now();
         if self.savings < 0.0 {
             sleep(Duration::from_secs_f64(-self.savings / self.dollars_per_second)).await;
         }

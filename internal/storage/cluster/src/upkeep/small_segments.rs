@@ -63,7 +63,8 @@ pub(super) async fn keep_joining(upkeep: &Upkeep, incarnation: &Incarnation) -> 
     if upkeep.bucket.is_database() {
         return std::future::pending().await;
     }
-    let (mut visited, mut last) = (BTreeMap::<LogId, Visited>::new(), LogId(0));
+    let mut visited = BTreeMap::<LogId, Visited>::new();
+    let mut last = LogId(0);
     loop {
         sleep(PAUSE).await;
         for (log, mut progress) in due_logs(upkeep, &mut visited, last) {
@@ -106,9 +107,11 @@ impl Terms {
 
     /// The length of the group with which these segments begin.
     fn group_len(&self, rows: &[SegmentRow]) -> usize {
-        let (first, mut bytes) = (&rows[0], u64::from(rows[0].size));
+        let first = &rows[0];
+        let mut bytes = u64::from(rows[0].size);
         let belongs = |pair: &&[SegmentRow]| {
-            let (previous, row) = (&pair[0], &pair[1]);
+            let previous = &pair[0];
+            let row = &pair[1];
             bytes += u64::from(row.size);
             previous.end == row.base
                 && bytes <= self.bytes_max.into()
@@ -131,7 +134,8 @@ async fn visit(
     progress: &mut Visited,
 ) -> Result<(), Lost> {
     let mut rows = incarnation.meta.segments(&[SegmentQuery::after(log, progress.from)], PAGE).await?;
-    let (is_page_full, cut) = (rows.len() == PAGE, progress.until);
+    let is_page_full = rows.len() == PAGE;
+    let cut = progress.until;
     // A copy of deleted records would keep them longer. The memory may not know the newest segment yet.
     rows.retain(|row| row.base >= progress.from && row.end <= cut);
     if let Some(last) = rows.last().filter(|_| is_page_full) {
@@ -159,7 +163,8 @@ async fn visit(
                 // The next visit begins behind the damage.
                 if let Some(row) = group.iter().find(|row| row.object == object) {
                     suspects.add(log, row.base);
-                    (progress.from, progress.until) = (row.end, row.end);
+                    progress.from = row.end;
+                    progress.until = row.end;
                 }
                 break;
             }
@@ -177,7 +182,8 @@ fn doubling_tail(mut group: &[SegmentRow]) -> &[SegmentRow] {
     while let [first, rest @ ..] = group
         && 2 * u64::from(first.size) > bytes
     {
-        (bytes, group) = (bytes - u64::from(first.size), rest);
+        bytes -= u64::from(first.size);
+        group = rest;
     }
     group
 }
@@ -189,12 +195,14 @@ async fn join(
     epoch: LeaderEpoch,
     rows: &[SegmentRow],
 ) -> Result<bool, FetchError> {
-    let (mut joined, log) = (rows[0], rows[0].log);
+    let mut joined = rows[0];
+    let log = rows[0].log;
     // While this memory is counted, merges shrink to the rest. The budget rounds up.
     let bytes: usize = rows.iter().map(|row| row.size as usize + row.directory_len as usize).sum();
     let bytes = bytes.next_multiple_of(1024).min(upkeep.merging.total());
     let _memory = (upkeep.cleaning.reserved.count(bytes), upkeep.merging.reserve(bytes).await);
-    let (mut directory, mut batches) = (Directory::default(), Vec::new());
+    let mut directory = Directory::default();
+    let mut batches = Vec::new();
     let downloads = Vec::from_iter(rows.iter().map(|row| as_own_holder(download(upkeep, incarnation, *row))));
     let mut parts = stream::iter(downloads).buffered(DOWNLOADS);
     for row in rows {
@@ -216,7 +224,8 @@ async fn join(
         has_aborted: !directory.aborted.is_empty(),
         ..joined
     };
-    let (bucket, lifetime) = (&upkeep.bucket, upkeep.segment_lifetime(log, row.max_time));
+    let bucket = &upkeep.bucket;
+    let lifetime = upkeep.segment_lifetime(log, row.max_time);
     let upload = bucket.put(row.object, batches.into_iter(), directory.crc(), &encoded, lifetime);
     let uploaded = bucket.unless_failing(bucket.unless_refused(row.size as usize, upload)).await.flatten();
     let snapshot = {

@@ -38,7 +38,8 @@ pub(super) struct SparseObjects {
 impl SparseObjects {
     /// The objects whose runs should be copied now, into objects of this size.
     pub(super) fn due(&mut self, logs: &Logs, merged_bytes: usize) -> BTreeSet<ObjectId> {
-        let (mut due, mut gain) = (BTreeSet::new(), 0);
+        let mut due = BTreeSet::new();
+        let mut gain = 0;
         if self.seen_at.is_some_and(|at| at.elapsed() < STEADY_FOR) {
             return due;
         }

@@ -53,7 +53,8 @@ fn next_due(upkeep: &Upkeep) -> Option<(LogId, Placed)> {
 
 /// Returns whether the run has become a segment.
 async fn write(upkeep: &Upkeep, incarnation: &Incarnation, log: LogId, placed: Placed) -> Result<bool, Lost> {
-    let (Upkeep { state, bucket, .. }, Placed { object, is_inline, run, .. }) = (upkeep, placed);
+    let Upkeep { state, bucket, .. } = upkeep;
+    let Placed { object, is_inline, run, .. } = placed;
     // Otherwise the finding could end between the download and the new row.
     let mut examiner = Examiner::new(upkeep, incarnation).await?;
     let _memory = bucket.reserve(run.len as usize).await;
@@ -82,12 +83,13 @@ async fn write(upkeep: &Upkeep, incarnation: &Incarnation, log: LogId, placed: P
         return Ok(false);
     }
     if crc32c(&bytes) != run.crc {
-        let (origin, detail) =
-            ((!is_inline).then_some((object, run.at)), FetchError::damaged(&placed).to_string());
+        let origin = (!is_inline).then_some((object, run.at));
+        let detail = FetchError::damaged(&placed).to_string();
         examiner.note(Finding { log, offsets: run.base..run.next, is_directory: false, origin, detail });
         examiner.publish().await?;
     }
-    let (id, encoded) = (incarnation.new_object(), directory.encode());
+    let id = incarnation.new_object();
+    let encoded = directory.encode();
     let upload =
         bucket.put(id, [bytes].into_iter(), None, &encoded, upkeep.segment_lifetime(log, run.max_time));
     let is_uploaded = bucket.unless_failing(bucket.unless_refused(run.len as usize, upload)).await.flatten();

@@ -28,7 +28,8 @@ pub(crate) async fn commit_objects(
     let mut pace = CommitPace::default();
     loop {
         state.signals.to_commit.notified().await;
-        let (began, (small, uploaded)) = (Instant::now(), state.begin_commit());
+        let began = Instant::now();
+        let (small, uploaded) = state.begin_commit();
         let idempotent = small.batches.iter().filter(|batch| batch.header.has_sequence());
         let interval = pace.interval_after(idempotent.map(|batch| (batch.header.producer_id, batch.log)));
         // A log's small batches are older than its uploads.

@@ -30,8 +30,8 @@ pub(super) fn into_rows(mut draft: Draft) -> Vec<Draft> {
 /// Makes an object of a draft.
 pub(super) fn seal(incarnation: &Incarnation, mut draft: Draft, now: TimestampMs) -> Sealed {
     draft.batches.sort_by_key(|batch| batch.log);
-    let (mut directory, mut traffic) =
-        (Directory { notes: notes(&draft.batches), ..Directory::default() }, Vec::new());
+    let mut directory = Directory { notes: notes(&draft.batches), ..Directory::default() };
+    let mut traffic = Vec::new();
     for Pending { log, header, bytes, .. } in &draft.batches {
         let run = Run {
             base: header.base_offset,

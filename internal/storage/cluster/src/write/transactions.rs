@@ -48,7 +48,8 @@ pub(crate) async fn follow_transactions(
     let poll = |number: u64| async move {
         let (staying, began) = (incarnation.moving.read().await, Instant::now());
         let shards = *writer.state.read().shards.served();
-        let (rows, took) = (incarnation.meta.markers(shards).await?, began.elapsed());
+        let rows = incarnation.meta.markers(shards).await?;
+        let took = began.elapsed();
         let turn = if rows.is_empty() { None } else { Some(turn.lock().await) };
         Ok::<_, Lost>((number, rows, took, (staying, turn)))
     };
@@ -64,12 +65,18 @@ pub(crate) async fn follow_transactions(
             .await
             .map(|()| rows)
     };
-    let (mut polls, mut admissions) = (FuturesUnordered::new(), FuturesUnordered::new());
-    let (mut appends, mut deletions) = (FuturesUnordered::new(), FuturesUnordered::new());
+    let mut polls = FuturesUnordered::new();
+    let mut admissions = FuturesUnordered::new();
+    let mut appends = FuturesUnordered::new();
+    let mut deletions = FuturesUnordered::new();
     // For each recent producer, the number of the first poll whose answer counts for it.
     let mut valid_from = BTreeMap::<LogProducer, u64>::new();
-    let (mut running, mut next_poll, mut written) = (Vec::new(), 0, Vec::new());
-    let (mut polled_at, mut is_woken, mut idle_rounds) = (Instant::now(), false, BUSY_ROUNDS * 25);
+    let mut running = Vec::new();
+    let mut next_poll = 0;
+    let mut written = Vec::new();
+    let mut polled_at = Instant::now();
+    let mut is_woken = false;
+    let mut idle_rounds = BUSY_ROUNDS * 25;
     // The least pause between polls, which spreads them over a round trip.
     let mut spacing = Duration::ZERO;
     loop {
@@ -78,7 +85,9 @@ pub(crate) async fn follow_transactions(
         if polls.len() < POLLS_MAX && (due <= Instant::now() || (is_woken && polls.is_empty())) {
             running.push(next_poll);
             polls.push(poll(next_poll));
-            (polled_at, is_woken, next_poll) = (Instant::now(), false, next_poll + 1);
+            polled_at = Instant::now();
+            is_woken = false;
+            next_poll += 1;
             continue;
         }
         if admissions.is_empty() && writer.state.read().pending.parked().next().is_some() {
@@ -135,7 +144,8 @@ fn append_marker(writer: &Writer, row: &MarkerRow) -> Ticket {
 
 /// Asks the database about the parked batches, and appends or refuses them. Returns the producers that it has confirmed.
 async fn admit_parked(writer: &Writer, incarnation: &Incarnation) -> Result<Vec<LogProducer>, Lost> {
-    let (mut logs, mut producers) = (Vec::new(), Vec::new());
+    let mut logs = Vec::new();
+    let mut producers = Vec::new();
     for (log, headers) in writer.state.read().pending.parked() {
         logs.push((log, headers.len()));
         producers

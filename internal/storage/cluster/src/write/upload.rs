@@ -18,7 +18,8 @@ const FRESH_LIFETIME: Duration = Duration::from_secs(2);
 
 /// Uploads the large draft when it is full or old enough. Hands the objects on in order.
 pub(crate) async fn upload_objects(writer: &Writer, incarnation: &Incarnation) -> Result<Infallible, Lost> {
-    let (mut uploads, mut began) = (FuturesOrdered::new(), None);
+    let mut uploads = FuturesOrdered::new();
+    let mut began = None;
     loop {
         let due =
             (uploads.len() < UPLOADS_MAX).then(|| next_upload(writer, uploads.is_empty(), began)).flatten();
@@ -82,7 +83,8 @@ async fn upload(writer: &Writer, sealed: Sealed) -> Result<Sealed, Lost> {
         &directory,
         lifetime,
     );
-    let (store, bytes) = (writer.bucket.name(), sealed.batches.len());
+    let store = writer.bucket.name();
+    let bytes = sealed.batches.len();
     let refused =
         || Lost(format!("the {store} does not take an upload of {} KiB", bytes.div_ceil(1024)).into());
     writer.bucket.unless_refused(bytes, put).await.ok_or_else(refused)?;

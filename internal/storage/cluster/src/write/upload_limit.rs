@@ -45,7 +45,9 @@ pub(crate) async fn measure_upload_limit(
 async fn measure(bucket: &Bucket, key: &str, refused: usize) -> Option<usize> {
     let zeros = Bytes::from(vec![0; FIRST_BYTES]);
     let known = Some(bucket.upload_max()).filter(|known| *known < refused).unwrap_or(0);
-    let (mut taken, mut too_large, mut patience) = (known, None::<usize>, Duration::MAX);
+    let mut taken = known;
+    let mut too_large = None::<usize>;
+    let mut patience = Duration::MAX;
     while taken < refused {
         let size = match too_large {
             None => (taken * 2).max(FIRST_BYTES).min(refused),
@@ -53,7 +55,8 @@ async fn measure(bucket: &Bucket, key: &str, refused: usize) -> Option<usize> {
             Some(size) => taken.midpoint(size),
         };
         let piece = |at: usize| zeros.slice(..FIRST_BYTES.min(size - at));
-        let (pieces, began) = (Vec::from_iter((0..size).step_by(FIRST_BYTES).map(piece)), Instant::now());
+        let pieces = Vec::from_iter((0..size).step_by(FIRST_BYTES).map(piece));
+        let began = Instant::now();
         match timeout(patience, bucket.try_put(key, &pieces, ATTEMPTS)).await {
             Ok(Ok(())) => (taken, patience) = (size, began.elapsed() * 8 + LATENESS_MAX),
             Ok(Err(_)) => too_large = Some(size),

@@ -13,7 +13,8 @@ const ADDED: &str = "SELECT count(*) FROM pg_tables WHERE tablename ~ '^(commit|
 /// The tables of 0.3.0 without a bucket, after a superuser has run `setup`.
 async fn old_site(setup: &str) -> (Site, Observer) {
     let site = Site::new();
-    let (member, observer) = (site.join(1).await, site.observer().await);
+    let member = site.join(1).await;
+    let observer = site.observer().await;
     member.stores.blobs().put("o/1", vec!["old".into()]).await.unwrap();
     observer.sql("DROP TABLE commit_right, commit_count; DELETE FROM fact WHERE name LIKE '%tables'").await;
     POSTGRES.sql(&site.database, &format!("SET search_path = ottla; {setup}"));

@@ -11,7 +11,8 @@ use super::site::Site;
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_plan_replaces_only_its_predecessor_and_only_living_brokers_report() {
     let site = Site::new();
-    let (first, second) = (site.join(1).await, site.join(2).await);
+    let first = site.join(1).await;
+    let second = site.join(2).await;
     for (version, bytes) in [(0, "one"), (1, "two"), (2, "")] {
         assert!(first.meta.store_plan(version, bytes.into()).await.unwrap());
         assert!(!second.meta.store_plan(version, "late".into()).await.unwrap());
@@ -41,7 +42,8 @@ async fn a_plan_replaces_only_its_predecessor_and_only_living_brokers_report() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_topic_that_is_created_again_has_no_lower_epoch() {
     let site = Site::new();
-    let (member, observer) = (site.join(1).await, site.observer().await);
+    let member = site.join(1).await;
+    let observer = site.observer().await;
     let stores = &member.stores;
     let again = |number, partitions| NewTopic { name: "t".into(), ..topic(number, partitions) };
     let shards = |logs: &[LogId]| Vec::from_iter(logs.iter().map(|log| Shard::of_log(*log).index()));
@@ -59,7 +61,8 @@ async fn a_topic_that_is_created_again_has_no_lower_epoch() {
     observer.sql(&format!("UPDATE shard SET epoch = 7 WHERE id = {highest}")).await;
     let with =
         |name: &str, value: &str, new| NewTopic { settings: [(name.into(), value.into())].into(), ..new };
-    let (ordered, view) = (with("order.view", "topic-5", again(4, 3)), with("order.topic", "t", topic(5, 1)));
+    let ordered = with("order.view", "topic-5", again(4, 3));
+    let view = with("order.topic", "t", topic(5, 1));
     let [ordered, view] = stores.create_ordered(ordered, view).await.unwrap();
     assert_eq!(shards(&[ordered.logs, view.logs].concat()), [highest; 4]);
 

@@ -25,7 +25,8 @@ fn content(len: usize) -> Bytes {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn every_range_has_the_bytes_of_the_last_upload() {
     let site = Site::new();
-    let (member, observer) = (site.join(1).await, site.observer().await);
+    let member = site.join(1).await;
+    let observer = site.observer().await;
     let blobs = member.stores.blobs();
     for len in [300_001, 16_000, 7999, 0] {
         let whole = content(len);
@@ -59,7 +60,8 @@ async fn uploads_are_durable_and_fenced_and_a_full_disk_fails_only_them() {
     let site = Site::new();
     let observer = site.observer().await;
     observer.sql(&format!("ALTER DATABASE {} SET synchronous_commit = off", site.database)).await;
-    let (fenced, full) = (site.join(1).await, site.join(2).await);
+    let fenced = site.join(1).await;
+    let full = site.join(2).await;
     let blobs = fenced.stores.blobs();
     blobs.put("a", vec![content(9)]).await.unwrap();
     observer.sql("ALTER TABLE blob ADD CHECK (current_setting('synchronous_commit') = 'on') NOT VALID").await;
@@ -96,7 +98,8 @@ async fn uploads_are_durable_and_fenced_and_a_full_disk_fails_only_them() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn objects_go_only_to_the_primary_of_their_incarnation() {
     let first = PostgresServer::start();
-    let (database, second) = (first.create_database(), first.start_copy());
+    let database = first.create_database();
+    let second = first.start_copy();
     let url =
         |hosts: [&PostgresServer; 2]| PostgresServer::url_at(&hosts.map(PostgresServer::address), &database);
     let member = Member::join(&url([&second, &first]), 1).await;
@@ -117,10 +120,14 @@ async fn objects_go_only_to_the_primary_of_their_incarnation() {
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_move_resumes_and_finishes_only_when_the_bucket_has_everything() {
-    let (site, random) = (Site::new(), SystemRandom::open().unwrap());
-    let (member, observer, s3) = (site.join(1).await, site.observer().await, site.s3());
+    let site = Site::new();
+    let random = SystemRandom::open().unwrap();
+    let member = site.join(1).await;
+    let observer = site.observer().await;
+    let s3 = site.s3();
     member.meta.bucket_token("none").await.unwrap();
-    let (blobs, keys) = (member.stores.blobs(), [0, 1, 2, 3].map(|seq| member.id(seq).key()));
+    let blobs = member.stores.blobs();
+    let keys = [0, 1, 2, 3].map(|seq| member.id(seq).key());
     let begin = async |to: &Site| {
         Move::begin(&Postgres::read_only(&site.url, None).unwrap(), Arc::new(to.s3()), &random).await
     };
@@ -183,9 +190,11 @@ async fn a_full_disk_drops_the_reserve_and_gets_the_space_of_deleted_objects_bac
     // The transactions of other tests could keep vacuum from freeing rows.
     let server = PostgresServer::start();
     let site = Site::on(&server);
-    let (keeper, observer) = (site.join(1).await, site.observer().await);
-    let (blobs, keys, bytes) =
-        (keeper.stores.blobs(), Vec::from_iter((0..12).map(|it| it.to_string())), content(1_000_100));
+    let keeper = site.join(1).await;
+    let observer = site.observer().await;
+    let blobs = keeper.stores.blobs();
+    let keys = Vec::from_iter((0..12).map(|it| it.to_string()));
+    let bytes = content(1_000_100);
     for key in &keys {
         blobs.put(key, vec![bytes.clone()]).await.unwrap();
     }
@@ -224,7 +233,9 @@ async fn a_full_disk_drops_the_reserve_and_gets_the_space_of_deleted_objects_bac
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn an_upload_that_outlasts_its_incarnation_does_not_block_the_thread() {
     let site = Site::new();
-    let (member, locker, observer) = (site.join(1).await, site.observer().await, site.observer().await);
+    let member = site.join(1).await;
+    let locker = site.observer().await;
+    let observer = site.observer().await;
     let blobs = member.stores.blobs();
     blobs.put("a", vec![content(9)]).await.unwrap();
     locker.sql("BEGIN; LOCK TABLE blob").await;

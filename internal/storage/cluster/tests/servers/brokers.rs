@@ -100,8 +100,11 @@ async fn records_survive_a_crash_and_a_failover_of_the_database() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn merged_expired_deleted_and_orphaned_objects_leave_the_bucket() {
     let site = Site::new();
-    let (store, s3, observer) = (site.open(tiny(1)).await, site.s3(), site.observer().await);
-    let (kept, doomed) = (new_log(&store, 1).await, new_log(&store, 2).await);
+    let store = site.open(tiny(1)).await;
+    let s3 = site.s3();
+    let observer = site.observer().await;
+    let kept = new_log(&store, 1).await;
+    let doomed = new_log(&store, 2).await;
     let written = Vec::from_iter((0..12).map(|number| format!("{number:6000}")));
     for value in &written {
         tokio::try_join!(append(&store, &kept, value), append(&store, &doomed, value)).unwrap();

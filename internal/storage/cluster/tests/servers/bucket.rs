@@ -61,7 +61,8 @@ async fn a_damaged_upload_is_refused() {
     for server in [MINIO.address(), without_crc.address] {
         let proxy = Proxy::to(server);
         proxy.corrupt(Direction::ToServer, Some(50_000));
-        let (s3, bytes) = (s3_at(proxy.address(), &[]), bytes::Bytes::from(vec![7; 100_000]));
+        let s3 = s3_at(proxy.address(), &[]);
+        let bytes = bytes::Bytes::from(vec![7; 100_000]);
         match s3.put("a", vec![bytes.clone()]).await {
             // A repetition has succeeded.
             Ok(()) => assert!(s3.get("a", 0..100_000).await.unwrap() == bytes, "a damaged upload was stored"),
@@ -89,7 +90,8 @@ async fn only_one_of_two_replacements_succeeds() {
 async fn a_store_may_lack_conditional_writes_or_bulk_deletion() {
     for lacking in ["\r\nif-", "?delete"] {
         let relay = Relay::refusing(lacking).await;
-        let (s3, mut refused) = (s3_at(relay.address, &[]), Vec::new());
+        let s3 = s3_at(relay.address, &[]);
+        let mut refused = Vec::new();
         for _ in 0..2 {
             assert!(s3.replace("o/a", "text".into(), None).await.unwrap());
             assert_eq!(s3.list("o", None).await.unwrap(), ["o/a"]);
@@ -105,7 +107,8 @@ async fn a_store_may_lack_conditional_writes_or_bulk_deletion() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_refused_bulk_deletion_is_tried_again_later() {
     let relay = Relay::refusing("?delete").await;
-    let (s3, mut attempts) = (s3_at(relay.address, &[]), Vec::new());
+    let s3 = s3_at(relay.address, &[]);
+    let mut attempts = Vec::new();
     for _ in 0..9 {
         s3.delete(vec!["a".into()]).await.unwrap();
         attempts.push(relay.count("?delete"));
@@ -116,7 +119,8 @@ async fn a_refused_bulk_deletion_is_tried_again_later() {
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn an_endpoint_with_the_name_of_the_bucket_deletes_objects_and_is_explained() {
-    let (url, right) = (MINIO.new_url(), S3Server::variables_at(MINIO.address()));
+    let url = MINIO.new_url();
+    let right = S3Server::variables_at(MINIO.address());
     let (bucket, prefix) = url.trim_start_matches("s3://").split_once('/').unwrap();
     let endpoint = ("AWS_ENDPOINT_URL".into(), format!("http://{}/{bucket}", MINIO.address()));
     let open = |url, variables| S3::new(&S3Options { url, variables, uses_instance_role: false }).unwrap();

@@ -29,7 +29,8 @@ async fn expect(member: &Member, lens: &[usize]) {
 
 /// Two brokers, of which the second returns the body of each call.
 async fn with_echo(site: &Site) -> (ClusterStorage, ClusterStorage) {
-    let (first, second) = (site.open(options(1)).await, site.open(options(2)).await);
+    let first = site.open(options(1)).await;
+    let second = site.open(options(2)).await;
     let mut calls = second.cluster().unwrap().serve(PeerService::Engine);
     tokio::spawn(async move {
         while let Some(call) = calls.recv().await {
@@ -50,7 +51,9 @@ async fn echo(store: &ClusterStorage, len: usize) -> Result<(), PeerError> {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn parcels_keep_their_order_and_only_large_ones_need_rows() {
     let site = Site::new();
-    let (first, second, observer) = (site.join(1).await, site.join(2).await, site.observer().await);
+    let first = site.join(1).await;
+    let second = site.join(2).await;
+    let observer = site.observer().await;
     // Only the first broker's own connection can speak for it.
     let stray = format!("unnest(ARRAY['', 'x y', '{} 0 2 aGk=']) notice", first.incarnation.0);
     observer.sql(&format!("SELECT pg_notify(channel, notice) FROM peer, {stray}")).await;
@@ -82,7 +85,9 @@ async fn parcels_keep_their_order_and_only_large_ones_need_rows() {
 async fn parcels_stay_out_of_a_queue_that_a_listener_holds_up() {
     let server = PostgresServer::start();
     let site = Site::on(&server);
-    let (member, stuck, observer) = (site.join(1).await, site.observer().await, site.observer().await);
+    let member = site.join(1).await;
+    let stuck = site.observer().await;
+    let observer = site.observer().await;
     stuck.sql("LISTEN other").await;
     stuck.sql("BEGIN").await;
     observer.sql("SELECT pg_notify('other', n || repeat('x', 7900)) FROM generate_series(1, 6000) n").await;
@@ -97,7 +102,8 @@ async fn parcels_stay_out_of_a_queue_that_a_listener_holds_up() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_failover_fails_pending_calls_and_later_ones_work() {
     let mut primary = PostgresServer::start();
-    let (mut site, standby) = (Site::on(&primary), primary.start_standby());
+    let mut site = Site::on(&primary);
+    let standby = primary.start_standby();
     site.url = PostgresServer::url_at(&[standby.address(), primary.address()], &site.database);
     let (first, second) = with_echo(&site).await;
     join_all((0..200).map(|number| echo(&first, number * 100))).await.into_iter().for_each(Result::unwrap);
@@ -114,8 +120,10 @@ async fn a_failover_fails_pending_calls_and_later_ones_work() {
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn heartbeats_go_on_while_the_thread_of_the_storage_is_busy() {
-    let (site, runtime) = (Site::new(), Builder::new_current_thread().enable_all().build().unwrap());
-    let (thread, (_running, stopped)) = (runtime.handle().clone(), oneshot::channel::<()>());
+    let site = Site::new();
+    let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+    let thread = runtime.handle().clone();
+    let (_running, stopped) = oneshot::channel::<()>();
     std::thread::spawn(move || runtime.block_on(stopped));
     let postgres = Postgres::new(&site.url, None, 1).unwrap();
     postgres.set_heartbeat_thread(Arc::new(move |task| drop(thread.spawn(task))));
@@ -123,7 +131,8 @@ async fn heartbeats_go_on_while_the_thread_of_the_storage_is_busy() {
     let incarnation = async || store.cluster().unwrap().versions().await.unwrap().incarnation;
     let beat =
         || POSTGRES.sql(&site.database, "SELECT beat FROM ottla.broker").trim().parse::<i64>().unwrap();
-    let (before, first) = (incarnation().await, beat());
+    let before = incarnation().await;
+    let first = beat();
     // This blocks the storage's thread for longer than the others would wait.
     assert!(eventually(|| beat() >= first + 9));
     site.observer().await.until(&format!("SELECT beat > {} FROM broker", beat() + 2), "t").await;
@@ -148,7 +157,9 @@ async fn costs_of_calls() {
         };
         let mut times = join_all((0..callers).map(caller)).await.concat();
         times.sort();
-        let (rate, median, p99) = (times.len() / 2, times[times.len() / 2], times[times.len() * 99 / 100]);
+        let rate = times.len() / 2;
+        let median = times[times.len() / 2];
+        let p99 = times[times.len() * 99 / 100];
         println!(
             "{len} bytes each way, {callers} callers: {rate} calls/s, median {median:.2?}, p99 {p99:.2?}"
         );

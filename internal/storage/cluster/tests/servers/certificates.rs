@@ -26,7 +26,8 @@ openssl req -x509 -key server.key -subj /CN=instance.invalid -out self-other
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn the_broker_accepts_and_refuses_certificates_as_psql_does() {
-    let (mut server, directory) = (PostgresServer::start_with_tls(&AUTHORITY), tempfile::tempdir().unwrap());
+    let mut server = PostgresServer::start_with_tls(&AUTHORITY);
+    let directory = tempfile::tempdir().unwrap();
     let made = Command::new("bash").args(["-ec", MAKE]).current_dir(&directory).output().unwrap();
     assert!(made.status.success(), "{made:?}");
     let base =

@@ -37,7 +37,8 @@ async fn commit(member: &Member, partitions: Range<i32>, offset: i64, time: i64)
 }
 
 async fn all(member: &Member, group: &str, page: usize) -> Vec<OffsetRow> {
-    let (mut rows, mut from) = (Vec::new(), None);
+    let mut rows = Vec::new();
+    let mut from = None;
     loop {
         let page = member.stores.read_offset_page(group, from, page).await.unwrap();
         rows.extend(page.rows);
@@ -85,13 +86,15 @@ async fn idle_groups_write_less_than_a_gigabyte_a_day() {
 async fn a_review_of_idle_groups_reads_only_the_changed_rows() {
     const GROUPS: u64 = 200;
     let server = CountingServer::start();
-    let (writer, reader) = (Member::join(&server.url, 1).await, Member::join(&server.url, 2).await);
+    let writer = Member::join(&server.url, 1).await;
+    let reader = Member::join(&server.url, 2).await;
     for group in 0..GROUPS {
         writer.stores.commit_offsets(&format!("group-{group}"), rows(0..2000, 7, 0)).await.unwrap();
     }
     server.sql("ANALYZE");
     let review = async |expected: i64| {
-        let (mut last, mut sum) = (None::<String>, 0);
+        let mut last = None::<String>;
+        let mut sum = 0;
         loop {
             let page = reader.stores.list_groups(last.as_deref(), 32).await.unwrap();
             let Some(end) = page.last() else { break };
@@ -121,7 +124,9 @@ async fn a_review_of_idle_groups_reads_only_the_changed_rows() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn all_brokers_know_the_time_of_a_repeat_in_each_partition() {
     let site = Site::new();
-    let (writer, reader, observer) = (site.join(1).await, site.join(2).await, site.observer().await);
+    let writer = site.join(1).await;
+    let reader = site.join(2).await;
+    let observer = site.observer().await;
     let uncached = Member::with_limits(&site.url, 3, OffsetLimits { cache_bytes: 0, ..OFFSET_LIMITS }).await;
     let check = async |expected: [i64; 4], written: &str| {
         assert_eq!((times(&reader).await, times(&uncached).await), (expected.into(), expected.into()));
@@ -149,7 +154,9 @@ async fn all_brokers_know_the_time_of_a_repeat_in_each_partition() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_repeat_delays_the_expiry_on_another_broker() {
     let site = Site::new();
-    let (first, next, observer) = (site.join(1).await, site.join(2).await, site.observer().await);
+    let first = site.join(1).await;
+    let next = site.join(2).await;
+    let observer = site.observer().await;
     for which in [Expirable::OfMemberless, Expirable::OfTopics(vec![TopicId([0; 16])])] {
         commit(&first, 0..2, 7, 0).await;
         commit(&first, 0..2, 7, 5000).await;
@@ -168,7 +175,8 @@ async fn a_repeat_delays_the_expiry_on_another_broker() {
 async fn the_time_that_an_older_broker_reads_is_behind_by_at_most_a_tenth_of_the_retention() {
     let site = Site::new();
     let limits = OffsetLimits { retention: Duration::from_secs(600), ..OFFSET_LIMITS };
-    let (member, observer) = (Member::with_limits(&site.url, 1, limits).await, site.observer().await);
+    let member = Member::with_limits(&site.url, 1, limits).await;
+    let observer = site.observer().await;
     for (time, written) in [(0, "0"), (60_000, "0"), (60_001, "60001"), (65_000, "60001")] {
         commit(&member, 0..1, 7, time).await;
         assert_eq!((times(&member).await, observer.sql(WRITTEN).await), (vec![time], written.into()));
@@ -180,7 +188,8 @@ async fn the_time_that_an_older_broker_reads_is_behind_by_at_most_a_tenth_of_the
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn tidying_waits_for_no_commit_and_loses_no_time() {
     let site = Site::new();
-    let (member, slow) = (site.join(1).await, site.observer().await);
+    let member = site.join(1).await;
+    let slow = site.observer().await;
     for time in [1, 2] {
         commit(&member, 0..2, 7, time).await;
         commit(&member, 2..3, 7, time).await;
@@ -202,7 +211,9 @@ async fn tidying_waits_for_no_commit_and_loses_no_time() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_commit_that_waits_holds_no_lock_of_tidying() {
     let site = Site::new();
-    let (member, slow, observer) = (site.join(1).await, site.observer().await, site.observer().await);
+    let member = site.join(1).await;
+    let slow = site.observer().await;
+    let observer = site.observer().await;
     for time in [1, 2] {
         commit(&member, 0..1, 7, time).await;
     }
@@ -223,7 +234,8 @@ async fn a_commit_that_waits_holds_no_lock_of_tidying() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_fenced_broker_confirms_no_repeat() {
     let site = Site::new();
-    let (fenced, other) = (site.join(1).await, site.join(2).await);
+    let fenced = site.join(1).await;
+    let other = site.join(2).await;
     commit(&fenced, 0..1, 7, 1).await;
     site.observer().await.sql("DELETE FROM broker WHERE node = 1").await;
     assert!(fenced.stores.commit_offsets("g", rows(0..1, 7, 2)).await.is_err());
@@ -234,7 +246,8 @@ async fn a_fenced_broker_confirms_no_repeat() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_broker_without_the_tables_reads_the_right_times_and_is_followed() {
     let site = Site::new();
-    let (observer, setup) = (site.observer().await, site.join(1).await);
+    let observer = site.observer().await;
+    let setup = site.join(1).await;
     commit(&setup, 0..2, 7, 1).await;
     let old_tables = "DELETE FROM broker; DROP FUNCTION stamp_offsets CASCADE; ALTER TABLE group_offset DROP repeat_id;
                       DELETE FROM fact WHERE name = 'allow_change_tables'; CREATE PUBLICATION copy FOR TABLE group_offset";
@@ -262,7 +275,8 @@ async fn a_broker_without_the_tables_reads_the_right_times_and_is_followed() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_slow_writer_blocks_no_commit_and_is_not_missed() {
     let site = Site::new();
-    let (member, slow) = (site.join(1).await, site.observer().await);
+    let member = site.join(1).await;
+    let slow = site.observer().await;
     commit(&member, 0..2, 7, 1).await;
     slow.sql("BEGIN; UPDATE group_offset SET committed_at = 2 WHERE partition = 0").await;
     in_time(commit(&member, 1..2, 8, 3)).await;

@@ -20,7 +20,8 @@ fn acl(number: u32) -> AclRow {
 }
 
 fn password(mechanism: &str) -> SecurityChange {
-    let (name, mechanism) = ("alice".into(), mechanism.into());
+    let name = "alice".into();
+    let mechanism = mechanism.into();
     SecurityChange::SetUser(UserRow {
         name,
         mechanism,
@@ -44,15 +45,19 @@ async fn changes_since(member: &Member, seen: u64) -> Option<Vec<String>> {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn fifty_new_acls_beside_5000_are_fifty_rows() {
     let server = CountingServer::start();
-    let (writer, reader) = (Member::join(&server.url, 1).await, Member::join(&server.url, 2).await);
+    let writer = Member::join(&server.url, 1).await;
+    let reader = Member::join(&server.url, 2).await;
     writer.stores.change_security((0..5000).map(acl).map(SecurityChange::AddAcl).collect()).await.unwrap();
-    let (mut rows, mut pages) = (0, 0);
+    let mut rows = 0;
+    let mut pages = 0;
     for change in (5000..5050).map(acl).map(SecurityChange::AddAcl) {
-        let (seen, expected) = (version(&reader).await, vec![format!("{change:?}")]);
+        let seen = version(&reader).await;
+        let expected = vec![format!("{change:?}")];
         writer.stores.change_security(vec![change]).await.unwrap();
         let counts =
             server.count(async { assert_eq!(changes_since(&reader, seen).await, Some(expected)) }).await;
-        (rows, pages) = (rows + counts.rows, pages + counts.pages);
+        rows += counts.rows;
+        pages += counts.pages;
     }
     println!("{rows} rows, {pages} pages");
     assert!(rows == 50 && pages < 50 * 20);
@@ -88,7 +93,8 @@ async fn a_broker_gets_the_last_change_of_each_key() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_broker_reads_everything_if_a_change_is_not_listed() {
     let site = Site::new();
-    let (member, observer) = (site.join(1).await, site.observer().await);
+    let member = site.join(1).await;
+    let observer = site.observer().await;
     let add = async |number| {
         member.stores.change_security(vec![SecurityChange::AddAcl(acl(number))]).await.unwrap()
     };

@@ -45,7 +45,8 @@ async fn a_segment_is_replaced_by_its_records_from_the_start_on() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn the_next_owner_continues_the_compaction_of_a_log() {
     let site = Site::new();
-    let (s3, observer) = (site.s3(), site.observer().await);
+    let s3 = site.s3();
+    let observer = site.observer().await;
     let compaction = Compaction {
         dirty_ratio: 0.0,
         min_lag: Duration::ZERO,
@@ -57,7 +58,8 @@ async fn the_next_owner_continues_the_compaction_of_a_log() {
     let pace = CleanerPace { backoff: Duration::from_millis(20), bytes_per_second: f64::MAX };
     let first = site.open(tiny(1)).await;
     let id = first.topics().create(topic(1, 1)).await.unwrap().logs[0];
-    let (log, value) = (first.open_log(id, settings.clone()), [7; 6000]);
+    let log = first.open_log(id, settings.clone());
+    let value = [7; 6000];
     for (key, is_tombstone) in
         [("a", false), ("b", false), ("c", false), ("a", false), ("b", true), ("c", false)]
     {

@@ -56,7 +56,8 @@ async fn no_setting_of_a_session_makes_a_change_less_durable() {
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_host_that_accepts_and_hangs_is_passed_over() {
-    let (site, hanging) = (Site::new(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let site = Site::new();
+    let hanging = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = PostgresServer::url_at(&[hanging.local_addr().unwrap(), POSTGRES.address()], &site.database);
     assert_eq!(in_time(connect(&format!("{url}?connect_timeout=3600"))).await, Ok(()));
 }
@@ -64,7 +65,8 @@ async fn a_host_that_accepts_and_hangs_is_passed_over() {
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn each_incarnation_reads_the_password_and_the_certificate_again() {
-    let (site, directory) = (Site::new(), tempfile::tempdir().unwrap());
+    let site = Site::new();
+    let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("secret");
     POSTGRES.sql("postgres", "CREATE USER certified IN ROLE ottla");
     for (user, parameter, wrong, right) in [
@@ -96,11 +98,10 @@ async fn each_incarnation_reads_the_password_and_the_certificate_again() {
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_stream_of_changes_lets_a_distant_broker_have_its_turn() {
-    let (site, proxy) = (Site::new(), Proxy::to(POSTGRES.address()));
-    let (near, far) = (
-        site.join(1).await,
-        Member::join(&PostgresServer::url_at(&[proxy.address()], &site.database), 2).await,
-    );
+    let site = Site::new();
+    let proxy = Proxy::to(POSTGRES.address());
+    let near = site.join(1).await;
+    let far = Member::join(&PostgresServer::url_at(&[proxy.address()], &site.database), 2).await;
     let change = async |member: &Member| {
         let seen = member.meta.versions().await.unwrap().settings;
         member

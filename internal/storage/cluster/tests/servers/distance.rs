@@ -30,7 +30,8 @@ async fn round_trips<T, E: std::fmt::Debug>(call: impl AsyncFn() -> Result<T, E>
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn frequent_calls_keep_their_round_trips_and_their_connection() {
-    let (site, proxy) = (Site::new(), Proxy::to(POSTGRES.address()));
+    let site = Site::new();
+    let proxy = Proxy::to(POSTGRES.address());
     let member = Member::join(&PostgresServer::url_at(&[proxy.address()], &site.database), 1).await;
     let blobs = member.stores.blobs();
     blobs.reclaim().await.unwrap();

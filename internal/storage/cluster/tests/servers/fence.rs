@@ -37,7 +37,8 @@ async fn write(member: &Member, way: Way, seq: i64) -> Result<(), StateStoreErro
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn the_fence_waits_for_a_write_and_no_later_one_succeeds() {
     let site = Site::new();
-    let (blocker, observer) = (site.observer().await, site.observer().await);
+    let blocker = site.observer().await;
+    let observer = site.observer().await;
     for (number, way) in [(1, Way::Commit), (2, Way::Change)] {
         let member = site.join(number).await;
         let incarnation = member.incarnation;
@@ -66,7 +67,8 @@ async fn the_fence_waits_for_a_write_and_no_later_one_succeeds() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_fence_with_an_old_heartbeat_does_nothing() {
     let site = Site::new();
-    let (judge, other) = (site.join(1).await, site.join(2).await);
+    let judge = site.join(1).await;
+    let other = site.join(2).await;
     other.meta.claim(all(), LeaderEpoch(0)).await.unwrap();
     other.meta.heartbeat(Condition::Normal).await.unwrap();
     assert!(!judge.meta.fence(other.incarnation, 0).await.unwrap());
@@ -81,7 +83,8 @@ async fn a_fence_with_an_old_heartbeat_does_nothing() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_frozen_connection_does_not_hold_up_the_fence() {
     let site = Site::new();
-    let (judge, observer) = (site.join(0).await, site.observer().await);
+    let judge = site.join(0).await;
+    let observer = site.observer().await;
     // Each statement has three messages: Bind, Execute and Sync. A change is BEGIN, the lock, its statement and COMMIT.
     let cases = [
         (Way::Commit, 2, 0),
@@ -127,7 +130,8 @@ struct Freezer {
 impl Freezer {
     async fn start() -> (SocketAddr, Arc<Self>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (address, freezer) = (listener.local_addr().unwrap(), Arc::new(Self::default()));
+        let address = listener.local_addr().unwrap();
+        let freezer = Arc::new(Self::default());
         let shared = freezer.clone();
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
@@ -140,7 +144,8 @@ impl Freezer {
     async fn forward(self: Arc<Self>, mut client: TcpStream) -> io::Result<()> {
         let mut server = TcpStream::connect(POSTGRES.address()).await?;
         client.set_nodelay(true).and(server.set_nodelay(true))?;
-        let ((mut requests, mut to_client), (mut answers, mut to_server)) = (client.split(), server.split());
+        let (mut requests, mut to_client) = client.split();
+        let (mut answers, mut to_server) = server.split();
         let forward = async {
             // The first message has no tag before its length.
             let mut tag = 0;

@@ -50,7 +50,8 @@ async fn a_read_only_database_refuses_only_records() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_read_only_host_is_used_only_if_no_other_can_take_writes() {
     let old = PostgresServer::start();
-    let (database, mut new) = (old.create_database(), old.start_standby());
+    let database = old.create_database();
+    let mut new = old.start_standby();
     let member = Member::join(&PostgresServer::url_at(&[old.address(), new.address()], &database), 1).await;
     let is_used = async || member.stores.connect_to(0, IncarnationId(2)).await.unwrap().is_some();
     old.set("default_transaction_read_only", "on");
@@ -69,10 +70,13 @@ async fn a_read_only_host_is_used_only_if_no_other_can_take_writes() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn without_the_standby_nothing_is_acknowledged_and_nobody_joins() {
     let server = PostgresServer::start();
-    let (site, mut standby) = (Site::on(&server), server.start_standby());
-    let (member, observer) = (site.join(1).await, site.observer().await);
+    let site = Site::on(&server);
+    let mut standby = server.start_standby();
+    let member = site.join(1).await;
+    let observer = site.observer().await;
     standby.stop();
-    let (objects, absent) = ([member.object(1)], Lost::absent_standby("*"));
+    let objects = [member.object(1)];
+    let absent = Lost::absent_standby("*");
     tokio::select! {
         result = member.meta.commit(&objects) => panic!("{result:?}"),
         result = member.meta.watch_server() => panic!("{result:?}"),
@@ -103,7 +107,8 @@ async fn an_old_snapshot_does_not_make_commits_read_more() {
     server.stop();
     server.start_again();
     let site = Site::on(&server);
-    let (member, holder) = (site.join(1).await, site.observer().await);
+    let member = site.join(1).await;
+    let holder = site.observer().await;
     let sql = |sql| server.sql(&site.database, sql);
     sql("CREATE EXTENSION pg_stat_statements; ANALYZE");
     let pages = async |numbers: std::ops::Range<i64>| {
@@ -135,7 +140,8 @@ async fn an_old_snapshot_does_not_make_commits_read_more() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn the_statements_of_release_0_3_find_marks_and_fence_commits() {
     let site = Site::new();
-    let (old, observer) = (site.join(1).await, site.observer().await);
+    let old = site.join(1).await;
+    let observer = site.observer().await;
     observer.sql("DROP TABLE commit_right, commit_count; UPDATE life SET commits = 7").await;
     let command = Postgres::read_only(&site.url, None).unwrap().connect(IncarnationId(0)).await.unwrap();
     assert_eq!(command.commits(old.incarnation).await, Ok(7));
@@ -155,7 +161,8 @@ async fn the_statements_of_release_0_3_find_marks_and_fence_commits() {
 async fn the_tightest_limit_decides_how_many_connections_are_spare() {
     let site = Site::new();
     POSTGRES.sql("postgres", &format!("ALTER DATABASE {} CONNECTION LIMIT 12", site.database));
-    let (_member, doctor) = (site.join(1).await, Postgres::read_only(&site.url, None).unwrap());
+    let _member = site.join(1).await;
+    let doctor = Postgres::read_only(&site.url, None).unwrap();
     let _connected = doctor.connect(IncarnationId(0)).await.unwrap();
     let found = doctor.activity().await.unwrap().connections;
     assert_eq!(

@@ -31,7 +31,8 @@ async fn a_long_id_is_refused_without_harm_to_other_changes() {
     for (id, fits) in
         [(text(2048), true), (text(2049), false), (text(32767), false), ("a".repeat(3000), false)]
     {
-        let (long, state) = (text(32767), bytes::Bytes::from("state"));
+        let long = text(32767);
+        let state = bytes::Bytes::from("state");
         let row = GroupRow {
             id: id.as_str().into(),
             kind: GroupKind::Classic,
@@ -40,7 +41,8 @@ async fn a_long_id_is_refused_without_harm_to_other_changes() {
             state: state.clone(),
             empty_since: None,
         };
-        let (member_id, instance_id) = (long.as_str().into(), Some(long.as_str().into()));
+        let member_id = long.as_str().into();
+        let instance_id = Some(long.as_str().into());
         let joined = MemberRow { member_id, instance_id, client_id: long.clone(), client_host: long, state };
         let changes = vec![
             GroupChange::PutGroup(row.clone()),

@@ -10,7 +10,8 @@ use super::site::{Member, Site, in_time};
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_broker_adds_the_table_and_keeps_the_format() {
     let site = Site::new();
-    let (old, observer) = (site.join(1).await, site.observer().await);
+    let old = site.join(1).await;
+    let observer = site.observer().await;
     observer.sql("DROP TABLE registry; DELETE FROM counter WHERE name = 'schemas'").await;
     observer.sql("UPDATE counter SET value = 3 WHERE name = 'topics'").await;
     assert_eq!(old.meta.versions().await.map(|it| (it.topics, it.schemas)).unwrap(), (3, 0));

@@ -21,7 +21,8 @@ impl Relay {
     pub async fn refusing(text: &'static str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let relay = Self { address: listener.local_addr().unwrap(), heads: Arc::default() };
-        let (heads, server) = (relay.heads.clone(), MINIO.address());
+        let heads = relay.heads.clone();
+        let server = MINIO.address();
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 tokio::spawn(serve(client, server, text, heads.clone()));

@@ -20,7 +20,8 @@ use super::site::{Member, Site, all, in_time, shards};
 const HOUR: Duration = Duration::from_secs(3600);
 
 fn log(id: LogId, start: i64, cut: i64, state: &'static str) -> LogRow {
-    let (start, cut) = (Offset(start), Offset(cut));
+    let start = Offset(start);
+    let cut = Offset(cut);
     LogRow { id, start, cut, segment_bytes: 0, state_end: cut, state: state.into() }
 }
 
@@ -140,7 +141,8 @@ async fn the_roster_shows_brokers_shards_and_versions() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_commit_shows_that_topics_have_changed() {
     let site = Site::new();
-    let (first, second) = (site.join(1).await, site.join(2).await);
+    let first = site.join(1).await;
+    let second = site.join(2).await;
     let kept = second.stores.create(topic(1, 1)).await.unwrap();
     let deleted = second.stores.create(topic(2, 2)).await.unwrap();
     assert_eq!(first.meta.commit(&[first.object(0)]).await.unwrap(), 2);
@@ -154,7 +156,8 @@ async fn a_commit_shows_that_topics_have_changed() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn an_object_dies_when_all_its_shards_have_dropped_it() {
     let site = Site::new();
-    let (first, second) = (site.join(1).await, site.join(2).await);
+    let first = site.join(1).await;
+    let second = site.join(2).await;
     let mut rows =
         Vec::from_iter((0..200).map(|seq| ObjectRow { shards: shards([1, 2]), ..first.object(seq) }));
     (rows[0].body, rows[0].directory) = (Some("body".into()), Some("directory".into()));
@@ -249,7 +252,8 @@ async fn segments_are_added_replaced_expired_and_purged() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_change_reads_no_segments_that_stay() {
     let site = Site::new();
-    let (member, observer) = (site.join(1).await, site.observer().await);
+    let member = site.join(1).await;
+    let observer = site.observer().await;
     let logs = member.stores.create(topic(1, 100)).await.unwrap().logs;
     observer.sql("INSERT INTO segment SELECT id, n, n - 1, id, n, 1, 1, 1, 1, false FROM log, generate_series(1, 200) n; ANALYZE segment, log").await;
     let logs = logs.iter().map(|id| log(*id, 1, 200, "")).collect();

@@ -19,13 +19,15 @@ async fn refusal(site: &Site, query: &str) -> String {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn clusters_in_one_database_do_not_meet() {
     let site = Site::new();
-    let (production, observer) = (site.join(1).await, site.observer().await);
+    let production = site.join(1).await;
+    let observer = site.observer().await;
     production.stores.create(topic(1, 1)).await.unwrap();
     observer.sql("SELECT pg_advisory_lock(0, key) FROM generate_series(0, 2) key").await;
 
     // The two brokers have the same incarnation, as after a copy of the schema.
     let url = format!("{}?options=-csearch_path%3D%22Staging-1%22", site.url);
-    let (staging, second) = (Member::join(&url, 1).await, Member::join(&url, 2).await);
+    let staging = Member::join(&url, 1).await;
+    let second = Member::join(&url, 2).await;
     assert!(staging.stores.load().await.unwrap().is_empty());
     let listeners = r#"SELECT count(*) FROM pg_stat_activity WHERE datname = current_database() AND query ~ 'LISTEN\s"Staging-1"'"#;
     assert_eq!(observer.sql(listeners).await, "2");

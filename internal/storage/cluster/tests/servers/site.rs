@@ -233,7 +233,8 @@ pub async fn append_record(
 
 /// The values of all records, which [`append`] wrote.
 pub async fn values(log: &Arc<dyn Log>) -> Vec<String> {
-    let (bounds, mut values) = (log.bounds(), Vec::new());
+    let bounds = log.bounds();
+    let mut values = Vec::new();
     let mut next = bounds.log_start;
     loop {
         if next == bounds.high_watermark {

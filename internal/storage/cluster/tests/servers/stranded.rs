@@ -13,7 +13,9 @@ use super::site::Site;
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn only_objects_that_nobody_names_or_will_find_are_stranded() {
     let site = Site::new();
-    let (living, ended, observer) = (site.join(1).await, site.join(2).await, site.observer().await);
+    let living = site.join(1).await;
+    let ended = site.join(2).await;
+    let observer = site.observer().await;
     ended.meta.commit(&[ended.object(1)]).await.unwrap();
     ended.meta.mark_dead(vec![ended.id(2)]).await.unwrap();
     let life = ended.incarnation.0;

@@ -45,7 +45,8 @@ pub fn change(id: &str, outcome: Option<Outcome>, partitions: &[i32]) -> Transac
 }
 
 async fn send(member: &Member, id: &str, sender: (i64, i16), position: i64) -> Admission {
-    let (sender, rows) = (ProducerInstance::new(sender.0, sender.1), vec![offset(0, position)]);
+    let sender = ProducerInstance::new(sender.0, sender.1);
+    let rows = vec![offset(0, position)];
     let offsets =
         PendingOffsets { transaction: id.into(), sender, requires: key(9), group: "g".into(), rows };
     member.meta.add_pending_offsets(offsets).await.unwrap()
@@ -59,8 +60,10 @@ async fn committed(member: &Member) -> Vec<i64> {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_decision_leaves_markers_that_keep_the_next_transaction_out() {
     let site = Site::new();
-    let (coordinator, leader) = (site.join(1).await, site.join(2).await);
-    let (store, meta) = (&coordinator.stores, &leader.meta);
+    let coordinator = site.join(1).await;
+    let leader = site.join(2).await;
+    let store = &coordinator.stores;
+    let meta = &leader.meta;
     let logs = store.create(topic(1, 3)).await.unwrap().logs;
     store.change_transaction(change("t", None, &[0, 1, 9])).await.unwrap();
     let writers = [(0, 7, 1), (2, 7, 1), (0, 7, 0), (0, 8, 1)]
@@ -95,8 +98,10 @@ async fn a_decision_leaves_markers_that_keep_the_next_transaction_out() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn pending_offsets_come_wholly_before_or_after_a_decision() {
     let site = Site::new();
-    let (coordinator, other) = (site.join(1).await, site.join(2).await);
-    let (blocker, observer) = (site.observer().await, site.observer().await);
+    let coordinator = site.join(1).await;
+    let other = site.join(2).await;
+    let blocker = site.observer().await;
+    let observer = site.observer().await;
     let begin = async || coordinator.stores.change_transaction(change("t", None, &[9])).await.unwrap();
     let commit = async || {
         coordinator.stores.change_transaction(change("t", Some(Outcome::Commit), &[])).await.unwrap()
@@ -138,7 +143,8 @@ async fn pending_offsets_come_wholly_before_or_after_a_decision() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_deadlock_is_tried_again() {
     let site = Site::new();
-    let (member, observer) = (site.join(1).await, site.observer().await);
+    let member = site.join(1).await;
+    let observer = site.observer().await;
     member.stores.commit_offsets("g", vec![offset(0, 1), offset(1, 1)]).await.unwrap();
     // Postgres ends the transaction whose time-out comes first.
     super::site::POSTGRES
@@ -157,7 +163,9 @@ async fn a_deadlock_is_tried_again() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn an_ordered_topic_has_one_shard_and_waits_for_the_upgrade_of_all_brokers() {
     let site = Site::new();
-    let (member, _other, observer) = (site.join(1).await, site.join(2).await, site.observer().await);
+    let member = site.join(1).await;
+    let _other = site.join(2).await;
+    let observer = site.observer().await;
     let format = async || observer.sql("SELECT value FROM counter WHERE name = 'format'").await;
     // The row is from an earlier incarnation if the broker was downgraded.
     observer.sql("UPDATE counter SET value = value + 1 WHERE name = 'format 2:2'").await;
@@ -182,10 +190,13 @@ async fn an_ordered_topic_has_one_shard_and_waits_for_the_upgrade_of_all_brokers
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_share_group_waits_for_the_upgrade_of_all_brokers() {
     let site = Site::new();
-    let (member, _other, observer) = (site.join(1).await, site.join(2).await, site.observer().await);
+    let member = site.join(1).await;
+    let _other = site.join(2).await;
+    let observer = site.observer().await;
     let format = async || observer.sql("SELECT value FROM counter WHERE name = 'format'").await;
     let put = async |kind: GroupKind| {
-        let (id, protocol_type) = (kind.name().into(), kind.name().into());
+        let id = kind.name().into();
+        let protocol_type = kind.name().into();
         let row =
             GroupRow { id, kind, epoch: 1, protocol_type, state: Default::default(), empty_since: None };
         member.stores.change_groups(vec![GroupChange::PutGroup(row)]).await
@@ -205,7 +216,9 @@ async fn a_share_group_waits_for_the_upgrade_of_all_brokers() {
         partition: OffsetKey { topic: TopicId::ZERO, partition: PartitionIndex(0) },
     };
     for version in [2, ShareRow::FORMAT_3] {
-        let (key, start, state) = (key.clone(), Offset(0), vec![version].into());
+        let key = key.clone();
+        let start = Offset(0);
+        let state = vec![version].into();
         let row = ShareRow { key, version: 0, start, finished: 0, log: (start, start), state };
         member.stores.change_queues(vec![QueueChange::Reset(row)]).await.unwrap();
         assert_eq!(format().await, version.to_string());
@@ -216,9 +229,12 @@ async fn a_share_group_waits_for_the_upgrade_of_all_brokers() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn schema_validation_waits_for_the_upgrade_of_all_brokers() {
     let site = Site::new();
-    let (member, _other, observer) = (site.join(1).await, site.join(2).await, site.observer().await);
+    let member = site.join(1).await;
+    let _other = site.join(2).await;
+    let observer = site.observer().await;
     observer.sql("UPDATE counter SET value = value + 1 WHERE name = 'format 2:2'").await;
-    let (plain, mut new) = (member.stores.create(topic(1, 1)).await.unwrap(), topic(2, 1));
+    let plain = member.stores.create(topic(1, 1)).await.unwrap();
+    let mut new = topic(2, 1);
     new.settings.insert("confluent.value.schema.validation".into(), "true".into());
     let change = || member.stores.set_settings(plain.id, new.settings.clone(), u64::MAX);
     for refused in [

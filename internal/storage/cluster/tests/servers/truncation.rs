@@ -39,7 +39,8 @@ impl Store {
     async fn with_old_table() -> Self {
         let server = PostgresServer::start();
         let site = Site::on(&server);
-        let (member, observer) = (site.join(1).await, site.observer().await);
+        let member = site.join(1).await;
+        let observer = site.observer().await;
         // Its ANALYZE holds snapshots.
         server.set("autovacuum", "off");
         Self { blobs: member.stores.blobs(), member, observer, site, server }
@@ -81,7 +82,8 @@ impl Store {
     /// Checks all objects of a database, and returns their number.
     async fn count_whole(&self, database: &str) -> usize {
         let postgres = Postgres::read_only(&self.server.url(database), None).unwrap();
-        let (_session, blobs) = (postgres.connect(IncarnationId(0)).await.unwrap(), postgres.blobs());
+        let _session = postgres.connect(IncarnationId(0)).await.unwrap();
+        let blobs = postgres.blobs();
         let keys = blobs.list("o", None).await.unwrap();
         for key in &keys {
             assert!(blobs.get(key, 0..2 << 20).await.unwrap() == content(key[2..].parse().unwrap()), "{key}");
@@ -181,7 +183,8 @@ async fn a_locked_table_is_skipped_and_uploads_need_no_free_table() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn a_dump_is_whole_if_objects_go_between_its_snapshot_and_its_locks() {
     let store = Store::new().await;
-    let (dumper, database) = (store.site.observer().await, &store.site.database);
+    let dumper = store.site.observer().await;
+    let database = &store.site.database;
     store.put(0..3, HOUR).await;
     let snapshot = dumper.sql(EXPORT).await;
     store.delete(0..2).await;
@@ -199,7 +202,8 @@ async fn a_standby_does_not_replay_a_truncation_under_the_snapshot_of_a_dump() {
     let store = Store::new().await;
     store.put(0..3, HOUR).await;
     store.server.set("max_standby_streaming_delay", "-1");
-    let (standby, database) = (store.server.start_standby(), &store.site.database);
+    let standby = store.server.start_standby();
+    let database = &store.site.database;
     let dumper = Observer::connect(&standby.url(database)).await;
     let snapshot = dumper.sql(EXPORT).await;
     store.delete(0..3).await;
@@ -216,7 +220,8 @@ async fn a_standby_does_not_replay_a_truncation_under_the_snapshot_of_a_dump() {
 async fn dumps_and_reads_are_whole_while_objects_come_move_and_go() {
     let store = Arc::new(Store::new().await);
     store.put(0..2, HOUR).await;
-    let (newest, mut copies) = (Cell::new(1), Vec::new());
+    let newest = Cell::new(1);
+    let mut copies = Vec::new();
     let write = async {
         for number in 2..u32::MAX {
             store.put(number..number + 1, HOUR).await;
@@ -236,7 +241,8 @@ async fn dumps_and_reads_are_whole_while_objects_come_move_and_go() {
     };
     let dump = async {
         for jobs in ["--jobs=1", "--jobs=3"] {
-            let (goal, own) = (newest.get() + 5, store.clone());
+            let goal = newest.get() + 5;
+            let own = store.clone();
             assert!(within(PATIENCE, async || newest.get() >= goal).await);
             let (done, copy) = tokio::sync::oneshot::channel();
             thread::spawn(move || {
@@ -259,7 +265,8 @@ async fn dumps_and_reads_are_whole_while_objects_come_move_and_go() {
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn the_layout_changes_after_the_last_old_broker_and_the_old_table_shrinks() {
     let store = Store::with_old_table().await;
-    let (format, observer) = ("SELECT value FROM counter WHERE name = 'format'", &store.observer);
+    let format = "SELECT value FROM counter WHERE name = 'format'";
+    let observer = &store.observer;
     let old = store.site.join(2).await;
     observer.sql("DELETE FROM counter WHERE name = 'format 3:2'").await;
     store.put(0..70, HOUR).await;

@@ -37,10 +37,8 @@ impl Site {
     }
 
     async fn start(&mut self, id: i32, is_new_release: bool) {
-        let (host, options) = (
-            self.cluster.host(),
-            Options { balance_interval: self.interval, balances: self.balances, ..options(id) },
-        );
+        let host = self.cluster.host();
+        let options = Options { balance_interval: self.interval, balances: self.balances, ..options(id) };
         host.set_answers_calls(is_new_release);
         self.brokers.insert(id, Broker::on(host, &self.topic, options).await.unwrap());
         self.await_owners(millis(100)).await;
@@ -142,7 +140,8 @@ async fn lasting_traffic_spreads_and_neither_bursts_nor_restarts_undo_that() {
 async fn the_planners_death_needs_no_plan_and_moves_only_its_own_shards() {
     let mut site = Site::new(4, INTERVAL).await;
     let observer = site.cluster.host().connect(IncarnationId(7)).await.unwrap();
-    let (before, plan) = (site.leaders(), observer.roster().await.unwrap().plan);
+    let before = site.leaders();
+    let plan = observer.roster().await.unwrap().plan;
     site.brokers.remove(&1).unwrap().host.kill();
     site.await_owners(millis(600)).await;
     assert_eq!(observer.roster().await.unwrap().plan, plan);

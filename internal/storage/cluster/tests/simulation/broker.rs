@@ -110,7 +110,8 @@ impl Broker {
 
     /// The numbers of all batches of a log.
     pub async fn numbers(&self, log: LogId) -> Vec<usize> {
-        let (bounds, mut numbers) = (self.logs[&log].bounds(), Vec::new());
+        let bounds = self.logs[&log].bounds();
+        let mut numbers = Vec::new();
         assert!(bounds.log_start >= Offset::ZERO, "the broker does not lead log {log}");
         let mut next = bounds.log_start;
         while next < bounds.high_watermark {

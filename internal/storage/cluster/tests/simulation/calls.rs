@@ -34,7 +34,8 @@ async fn calls_arrive_in_order_without_being_polled_and_answers_find_their_calle
     assert_eq!(cluster.call_bytes(), 0, "an idle cluster makes no calls");
     let mut calls = second.cluster().serve(PeerService::Engine);
     let bodies = [0, 1, PEER_BYTES_MAX, 2].map(|len| Bytes::from(vec![7; len]));
-    let (asked, mut arrived) = (bodies.clone().map(|body| ask(&first, body)), Vec::new());
+    let asked = bodies.clone().map(|body| ask(&first, body));
+    let mut arrived = Vec::new();
     for body in &bodies {
         let call = calls.recv().await.unwrap();
         assert_eq!((call.from, call.body.len()), (1, body.len()));
@@ -43,7 +44,9 @@ async fn calls_arrive_in_order_without_being_polled_and_answers_find_their_calle
     arrived.into_iter().rev().for_each(|call| call.answer.send(call.body).unwrap());
     assert!(join_all(asked).await == bodies.map(Ok));
 
-    let (began, dropped, oversized) = (Instant::now(), ask(&first, ""), ask(&first, ""));
+    let began = Instant::now();
+    let dropped = ask(&first, "");
+    let oversized = ask(&first, "");
     drop(calls.recv().await);
     calls.recv().await.unwrap().answer.send(vec![0; PEER_BYTES_MAX + 1].into()).unwrap();
     assert_eq!((dropped.await, oversized.await), (Err(PeerError::Unanswered), Err(PeerError::Unanswered)));
@@ -53,7 +56,8 @@ async fn calls_arrive_in_order_without_being_polled_and_answers_find_their_calle
 #[tokio::test(start_paused = true)]
 async fn a_missing_or_old_broker_is_not_asked() {
     let (cluster, topic) = cluster(1).await;
-    let (first, old) = (Broker::start(&cluster, &topic, options(1)).await, cluster.host());
+    let first = Broker::start(&cluster, &topic, options(1)).await;
+    let old = cluster.host();
     assert_eq!(ask(&first, "").await, refused("it is not running"));
     old.set_answers_calls(false);
     let _old = Broker::on(old, &topic, options(2)).await.unwrap();
@@ -113,7 +117,8 @@ async fn a_call_fails_when_either_incarnation_ends_and_never_reaches_the_next() 
     ];
     for (case, (fault, wait)) in cases.into_iter().enumerate() {
         let (_cluster, first, second) = pair().await;
-        let (mut calls, began) = (second.cluster().serve(PeerService::Engine), Instant::now());
+        let mut calls = second.cluster().serve(PeerService::Engine);
+        let began = Instant::now();
         fault(&first.host, &second.host, true);
         assert_eq!(ask(&first, "early").await, Err(PeerError::Unanswered), "{case}");
         assert!(wait.contains(&began.elapsed().as_secs()), "{case}: {:?}", began.elapsed());
@@ -172,7 +177,8 @@ async fn random_faults_never_repeat_reorder_or_mix_up_calls() {
 #[tokio::test(start_paused = true)]
 async fn a_busy_thread_keeps_its_shards_and_a_stuck_one_loses_them() {
     let (_cluster, first, second) = pair().await;
-    let (log, incarnation) = (second.own_log(), second.cluster().view().versions.incarnation);
+    let log = second.own_log();
+    let incarnation = second.cluster().view().versions.incarnation;
     second.host.set_busy(true);
     let written = second.append(log, batch(1, 10));
     sleep(seconds(9)).await;

@@ -50,10 +50,8 @@ async fn a_rolling_restart_raises_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_broker_without_the_database_shows_on_both_sides() {
     let (cluster, topic) = cluster(1).await;
-    let (cut, other) = (
-        Broker::start(&cluster, &topic, options(1)).await,
-        Broker::start(&cluster, &topic, options(2)).await,
-    );
+    let cut = Broker::start(&cluster, &topic, options(1)).await;
+    let other = Broker::start(&cluster, &topic, options(2)).await;
     cut.host.set_reaches_database(false);
     other.await_conditions("broker-lost").await;
     cut.await_conditions("left-cluster").await;
@@ -90,11 +88,13 @@ async fn credentials_that_are_not_renewed_show_before_the_bucket_fails() {
 async fn a_lost_segment_shows_until_it_returns_or_its_records_are_deleted() {
     for is_restored in [true, false] {
         let (cluster, topic) = cluster(1).await;
-        let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+        let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+        let log = topic.logs[0];
         fill(&broker, log).await;
         sleep(seconds(15)).await;
         broker.storage.close().await.unwrap();
-        let (broker, key) = (Broker::start(&cluster, &topic, tiny(1)).await, &cluster.keys()[0]);
+        let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+        let key = &cluster.keys()[0];
         let bytes = cluster.replace_object(key, None);
         broker.read(log, ReadRequest::new(Offset(0), 1)).await.unwrap_err();
         sleep(seconds(30)).await;
@@ -137,10 +137,8 @@ async fn a_lost_object_shows_without_a_reader() {
 #[tokio::test(start_paused = true)]
 async fn calls_that_keep_timing_out_show_until_an_answer_comes() {
     let (cluster, topic) = cluster(1).await;
-    let (caller, other) = (
-        Broker::start(&cluster, &topic, options(1)).await,
-        Broker::start(&cluster, &topic, options(2)).await,
-    );
+    let caller = Broker::start(&cluster, &topic, options(1)).await;
+    let other = Broker::start(&cluster, &topic, options(2)).await;
     for (loses_calls, expected) in [(true, ""), (true, "broker-does-not-answer"), (false, "")] {
         other.host.set_loses_calls(loses_calls);
         // Nobody serves this call, but a refusal is an answer too.

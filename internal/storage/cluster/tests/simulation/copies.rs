@@ -32,7 +32,8 @@ async fn start_with_other(
 #[tokio::test(start_paused = true)]
 async fn a_copy_of_any_age_is_refused_beside_living_brokers() {
     let (cluster, topic) = cluster(1).await;
-    let (living, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let living = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     for (number, age) in [0, 1, 3, 60].into_iter().enumerate() {
         let copy = cluster.with_database(cluster.backup());
         living.write(log, batch(number, LARGE)).await.unwrap();
@@ -52,7 +53,8 @@ async fn a_copy_of_any_age_is_refused_beside_living_brokers() {
 async fn an_original_that_was_only_paused_stops_and_has_lost_nothing() {
     warnings::collect();
     let (cluster, topic) = cluster(1).await;
-    let (original, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let original = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     let copy = cluster.with_database(cluster.backup());
     original.write(log, batch(1, LARGE)).await.unwrap();
     sleep(seconds(3)).await;
@@ -82,7 +84,8 @@ pub async fn permission(cluster: &SimCluster, options: Options) -> Options {
 #[tokio::test(start_paused = true)]
 async fn a_copy_needs_permission_for_the_bucket_of_a_stopped_original() {
     let (cluster, topic) = cluster(1).await;
-    let (original, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let original = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     let early = cluster.with_database(cluster.backup());
     original.write(log, batch(1, LARGE)).await.unwrap();
     original.storage.close().await.unwrap();
@@ -119,7 +122,8 @@ async fn at_the_same_address_a_backup_needs_permission_but_a_standby_does_not() 
 #[tokio::test(start_paused = true)]
 async fn a_restore_aborts_open_transactions_and_fences_their_producers() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     let producer = ProducerInstance::new(7, 0);
     let transactional = |sequence| build(builder(producer, sequence).transactional(), 0, 10, 1);
     coordinate(&cluster, &topic, producer, Step::Add(log)).await;
@@ -149,7 +153,8 @@ async fn a_restore_aborts_open_transactions_and_fences_their_producers() {
 #[tokio::test(start_paused = true)]
 async fn brokers_avoid_a_former_primary() {
     let (cluster, topic) = cluster(1).await;
-    let (first, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let first = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     let former = cluster.with_database(cluster.backup());
     cluster.fail_over();
     sleep(seconds(2)).await;
@@ -187,7 +192,8 @@ async fn a_former_primary_from_before_the_first_broker_is_not_taken_for_another_
 #[tokio::test(start_paused = true)]
 async fn nothing_is_deleted_while_the_mark_cannot_be_read() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     broker.write(log, batch(1, LARGE)).await.unwrap();
     broker.host.set_stalled_keys(Some("mark"));
     broker.storage.delete_records(&broker.logs[&log], Offset(1)).await.unwrap();
@@ -200,7 +206,8 @@ async fn nothing_is_deleted_while_the_mark_cannot_be_read() {
 async fn a_restore_skips_schema_ids_even_if_the_backup_has_no_schema() {
     for count in [0, 600] {
         let (cluster, topic) = cluster(1).await;
-        let (lost, seen) = (Broker::start(&cluster, &topic, options(1)).await, count as u64);
+        let lost = Broker::start(&cluster, &topic, options(1)).await;
+        let seen = count as u64;
         let store = lost.storage.schemas();
         assert!(store.change_schemas(0, (1..=count).rev().map(schema).collect()).await.unwrap());
         let backup = cluster.backup();

@@ -58,7 +58,8 @@ pub async fn repair(cluster: &SimCluster) -> Result<Vec<Loss>, RepairError> {
 
 /// The offset of each batch that stands for no gap, with its number unless it is a marker.
 pub async fn batches(broker: &Broker, log: LogId) -> Vec<(i64, Option<usize>)> {
-    let (mut next, mut found) = (Offset::ZERO, Vec::new());
+    let mut next = Offset::ZERO;
+    let mut found = Vec::new();
     while next < broker.logs[&log].bounds().high_watermark {
         let read = broker.read(log, ReadRequest::new(next, 1 << 20)).await.unwrap();
         next = read.last().unwrap().header().next_offset();
@@ -75,7 +76,8 @@ pub async fn batches(broker: &Broker, log: LogId) -> Vec<(i64, Option<usize>)> {
 #[tokio::test(start_paused = true)]
 async fn a_lost_object_with_a_long_directory_fails_only_its_reads() {
     let (cluster, topic, key, bytes) = with_lost_object(400).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[399]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[399];
     assert_eq!(broker.shards(), SHARDS);
     assert_eq!(broker.write(log, batch(2, 10)).await.unwrap().base_offset, Offset(2));
     for offset in 0..3 {
@@ -93,8 +95,8 @@ async fn a_lost_object_of_an_old_release_stops_only_the_logs_that_may_be_in_it()
     let (cluster, mut topic, key, bytes) = with_lost_object(2).await;
     cluster.drop_directory_copies();
     Broker::start(&cluster, &topic, options(1)).await.storage.close().await.unwrap();
-    let (old, later) =
-        (topic.logs[0], cluster.stores().create(ottla_conformance::topic(2, 1024)).await.unwrap());
+    let old = topic.logs[0];
+    let later = cluster.stores().create(ottla_conformance::topic(2, 1024)).await.unwrap();
     let new = *later.logs.iter().find(|log| Shard::of_log(**log) == Shard::of_log(old)).unwrap();
     topic.logs.push(new);
     let broker = Broker::start(&cluster, &topic, tiny(1)).await;
@@ -138,7 +140,8 @@ async fn merging_passes_a_lost_object_and_gives_up_nothing() {
     for is_restored in [true, false] {
         let (cluster, topic, key, bytes) = with_lost_object(1).await;
         let small = || Options { memory_bytes: 800 << 10, ..uploading() };
-        let (broker, log) = (Broker::start(&cluster, &topic, small()).await, topic.logs[0]);
+        let broker = Broker::start(&cluster, &topic, small()).await;
+        let log = topic.logs[0];
         // The index has space for less than 300 of these runs behind damage.
         for number in 2..400 {
             timeout(seconds(10), broker.write(log, batch(number, 256 << 10))).await.unwrap().unwrap();
@@ -172,10 +175,12 @@ async fn merging_passes_a_lost_object_and_gives_up_nothing() {
 async fn the_stand_in_of_a_shortened_object_keeps_its_remaining_bytes() {
     let (cluster, topic) = cluster(1).await;
     let small = || Options { memory_bytes: 800 << 10, ..uploading() };
-    let (broker, log) = (Broker::start(&cluster, &topic, small()).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, small()).await;
+    let log = topic.logs[0];
     try_join_all((0..3).map(|number| broker.append(log, batch(number, 100)))).await.unwrap();
     broker.storage.close().await.unwrap();
-    let (key, len) = (cluster.keys().pop().unwrap(), batch(0, 100).bytes.len());
+    let key = cluster.keys().pop().unwrap();
+    let len = batch(0, 100).bytes.len();
     let rest = cluster.object(&key).unwrap().slice(..2 * len + 30);
     cluster.replace_object(&key, Some(rest.clone()));
 
@@ -207,7 +212,8 @@ async fn a_repair_gives_up_exactly_the_offsets_that_it_names() {
     for case in (0..12).step_by(sample_or_full(5, 1)) {
         let (cluster, topic) = cluster(1).await;
         let cluster = if case < 6 { cluster } else { cluster.without_bucket() };
-        let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+        let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+        let log = topic.logs[0];
         fill(&broker, log).await;
         broker.write(log, batch(40, 1100)).await.unwrap();
         sleep(seconds(15)).await;
@@ -234,10 +240,8 @@ async fn a_repair_gives_up_exactly_the_offsets_that_it_names() {
 #[tokio::test(start_paused = true)]
 async fn a_repair_keeps_the_intact_runs_of_a_segment() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (
-        Broker::start(&cluster, &topic, Options { segment_bytes: 1 << 20, ..options(1) }).await,
-        topic.logs[0],
-    );
+    let broker = Broker::start(&cluster, &topic, Options { segment_bytes: 1 << 20, ..options(1) }).await;
+    let log = topic.logs[0];
     for number in 0..4 {
         broker.write(log, batch(number, 300_000)).await.unwrap();
     }
@@ -255,7 +259,8 @@ async fn a_repair_keeps_the_intact_runs_of_a_segment() {
 #[tokio::test(start_paused = true)]
 async fn a_repair_keeps_a_lost_abort_and_the_sequences_of_producers() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, uploading()).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, uploading()).await;
+    let log = topic.logs[0];
     let producer = ProducerInstance::new(7, 0);
     let idempotent = || build(builder(ProducerInstance::new(8, 0), 0), 1, 10, 1);
     coordinate(&cluster, &topic, producer, Step::Add(log)).await;
@@ -290,7 +295,8 @@ async fn a_repair_skips_the_offsets_that_an_unknown_object_may_have() {
     cluster.drop_directory_copies();
     let losses = repair(&cluster).await.unwrap();
     assert!(matches!(losses[..], [Loss::End { from: Offset(1), .. }]), "{losses:?}");
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     broker.write(log, batch(2, 10)).await.unwrap();
     assert_eq!(batches(&broker, log).await, [(0, Some(0)), (1_000_000_001, Some(2))]);
 }
@@ -329,7 +335,8 @@ impl Objects for Refusing {
 #[tokio::test(start_paused = true)]
 async fn a_repair_changes_nothing_when_in_doubt() {
     let (cluster, topic, key, bytes) = with_lost_object(1).await;
-    let (rows, copy) = (cluster.rows(), cluster.with_database(cluster.backup()));
+    let rows = cluster.rows();
+    let copy = cluster.with_database(cluster.backup());
     for (prefix, error, expected) in [
         ("o/", ObjectError::Failed("AccessDenied".into()), "AccessDenied"),
         ("o/", ObjectError::Missing(String::new()), "but does not return it"),
@@ -347,7 +354,8 @@ async fn a_repair_changes_nothing_when_in_doubt() {
         assert!(matches!(repair(&copy).await, Err(RepairError::Copy)));
     }
 
-    let (host, random) = (cluster.host(), SeededRandom::new(9));
+    let host = cluster.host();
+    let random = SeededRandom::new(9);
     let planned = Repair::plan(&host, Arc::new(host.clone()), &random, false).await.unwrap();
     cluster.replace_object(&key, bytes);
     assert!(matches!(planned.apply(&host).await, Err(RepairError::Changed)));

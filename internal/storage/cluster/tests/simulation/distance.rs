@@ -15,8 +15,10 @@ fn transactional(producer: ProducerInstance, sequence: i32) -> Produced {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_needs_two_round_trips_for_a_first_batch_and_three_for_a_marker() {
-    let ((cluster, topic), producer) = (cluster(1).await, ProducerInstance::new(7, 0));
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let (cluster, topic) = cluster(1).await;
+    let producer = ProducerInstance::new(7, 0);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     // The first commit also checks that the log exists.
     broker.write(log, batch(0, 10)).await.unwrap();
     broker.host.set_answer_delay(millis(30));
@@ -35,8 +37,10 @@ async fn a_leader_needs_two_round_trips_for_a_first_batch_and_three_for_a_marker
 
 #[tokio::test(start_paused = true)]
 async fn a_late_answer_does_not_end_the_next_transaction() {
-    let ((cluster, topic), producer) = (cluster(1).await, ProducerInstance::new(7, 0));
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let (cluster, topic) = cluster(1).await;
+    let producer = ProducerInstance::new(7, 0);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     coordinate(&cluster, &topic, producer, Step::Add(log)).await;
     broker.write(log, transactional(producer, 0)).await.unwrap();
     broker.host.set_answer_delay(seconds(1));

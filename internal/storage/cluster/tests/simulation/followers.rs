@@ -26,7 +26,8 @@ pub(super) struct Pair {
 
 pub(super) async fn pair(partitions: u32, options: fn(i32) -> Options) -> Pair {
     let (cluster, topic) = cluster(partitions).await;
-    let (first, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let first = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     let second = Broker::start(&cluster, &topic, options(2)).await;
     sleep(seconds(10)).await;
     let (leader, follower, follower_id) =
@@ -37,8 +38,10 @@ pub(super) async fn pair(partitions: u32, options: fn(i32) -> Options) -> Pair {
 #[tokio::test(start_paused = true)]
 async fn a_follower_answers_as_the_leader_does() {
     let Pair { cluster, topic, log, leader, follower, .. } = pair(1, tiny).await;
-    let (led, followed) = (&leader.logs[&log], &follower.logs[&log]);
-    let (mut held, mut is_committed) = (None, false);
+    let led = &leader.logs[&log];
+    let followed = &follower.logs[&log];
+    let mut held = None;
+    let mut is_committed = false;
     for number in 0..12 {
         let producer = ProducerInstance::new(number as i64, 0);
         coordinate(&cluster, &topic, producer, Step::Add(log)).await;

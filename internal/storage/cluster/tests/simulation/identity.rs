@@ -25,7 +25,8 @@ async fn production() -> (SimCluster, TopicRow, Broker) {
 
 /// Deletes the first record. Returns whether the bucket loses objects.
 async fn deletes(cluster: &SimCluster, topic: &TopicRow, broker: &Broker) -> bool {
-    let (log, before) = (topic.logs[0], cluster.keys());
+    let log = topic.logs[0];
+    let before = cluster.keys();
     assert_eq!(broker.numbers(log).await, [1]);
     broker.storage.delete_records(&broker.logs[&log], Offset(1)).await.unwrap();
     let is_deleted = within(seconds(90), async || before.iter().any(|it| !cluster.keys().contains(it))).await;
@@ -44,7 +45,8 @@ async fn a_dump_at_the_same_address_leaves_the_records_of_a_stopped_original() {
         let (cluster, topic, original) = production().await;
         let early = cluster.dump();
         original.storage.close().await.unwrap();
-        let (dump, stopped) = (if is_complete { cluster.dump() } else { early }, cluster.backup());
+        let dump = if is_complete { cluster.dump() } else { early };
+        let stopped = cluster.backup();
         cluster.restore(dump);
         let staging = Broker::start(&cluster, &topic, options(1)).await;
         assert!(!deletes(&cluster, &topic, &staging).await);

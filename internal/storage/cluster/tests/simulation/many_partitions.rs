@@ -61,7 +61,8 @@ impl WideLoad {
     }
 
     async fn send(&mut self, batches: usize) {
-        let (plain, mut tickets) = (batch(0, 200), Vec::new());
+        let plain = batch(0, 200);
+        let mut tickets = Vec::new();
         self.broker.appender.ready(plain.bytes.len()).await;
         for _ in 0..batches / self.scale {
             let at = self.keys.below(self.logs.len());
@@ -146,7 +147,8 @@ async fn a_producer_keeps_its_pace_with_few_entries_for_each_partition() {
 async fn a_merge_stores_a_row_only_for_a_new_epoch_or_producer() {
     let (cluster, topic) = cluster(1).await;
     let options = || Options { inline_bytes_per_second: 0, segment_bytes: 1 << 20, ..tiny(1) };
-    let (broker, log) = (Broker::start(&cluster, &topic, options()).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options()).await;
+    let log = topic.logs[0];
     let updates = async |broker: &Broker, first: Produced| {
         cluster.take_work();
         broker.write(log, first).await.unwrap();
@@ -173,8 +175,12 @@ async fn send_as_librdkafka(partitions: usize) -> (u128, usize) {
     let broker = Broker::start(&cluster, &topic, Options { recounts: false, ..options(1) }).await;
     broker.host.set_answer_delay(millis(1));
     let (began, _) = (Instant::now(), cluster.take_work());
-    let (mut waiting, mut sequences) = (vec![Vec::new(); partitions], vec![0; partitions]);
-    let (mut turns, mut window, mut waits, mut made) = (VecDeque::new(), VecDeque::new(), Vec::new(), 0);
+    let mut waiting = vec![Vec::new(); partitions];
+    let mut sequences = vec![0; partitions];
+    let mut turns = VecDeque::new();
+    let mut window = VecDeque::new();
+    let mut waits = Vec::new();
+    let mut made = 0;
     while waits.len() < 10_000 {
         while made < 10_000 && began + millis(made) <= Instant::now() {
             let at = made as usize % partitions;

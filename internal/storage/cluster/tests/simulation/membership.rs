@@ -37,7 +37,8 @@ async fn a_fenced_broker_cannot_write_and_its_successor_has_all_that_was_acknowl
     assert_eq!(new.logs[&log].end_of_epoch(epoch.unwrap()).unwrap().end_offset, Offset(3));
 
     // The old leader does not know yet. It must neither write, nor send a consumer of the new one back.
-    let (refused, beyond) = (old.append(log, batch(9, 10)), old.read(log, ReadRequest::new(Offset(4), 1000)));
+    let refused = old.append(log, batch(9, 10));
+    let beyond = old.read(log, ReadRequest::new(Offset(4), 1000));
     let (refused, beyond, ()) = tokio::join!(refused, beyond, async { old.host.set_frozen(false) });
     assert_eq!(refused, Err(AppendError::Moved));
     assert!(matches!(beyond, Err(ReadError::Moved)), "{beyond:?}");
@@ -116,7 +117,8 @@ async fn a_wrong_bucket_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn a_database_that_lost_commits_stops_the_broker() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     broker.write(log, batch(1, 10)).await.unwrap();
     cluster.restore(cluster.backup());
     sleep(seconds(1)).await;
@@ -197,10 +199,8 @@ async fn a_silent_broker_is_fenced_at_any_distance_from_the_database() {
 #[tokio::test(start_paused = true)]
 async fn clients_of_a_thawed_broker_can_follow_the_takeover_before_its_shards_return() {
     let (cluster, topic) = cluster(8).await;
-    let (thawed, other) = (
-        Broker::start(&cluster, &topic, options(1)).await,
-        Broker::start(&cluster, &topic, options(2)).await,
-    );
+    let thawed = Broker::start(&cluster, &topic, options(1)).await;
+    let other = Broker::start(&cluster, &topic, options(2)).await;
     thawed.host.set_frozen(true);
     assert!(within(seconds(5), async || other.shards() == SHARDS).await);
     thawed.host.set_frozen(false);

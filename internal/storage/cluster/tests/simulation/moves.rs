@@ -31,7 +31,9 @@ async fn a_producer_that_never_retries_keeps_its_order_through_all_planned_moves
             sleep(seconds(1)).await;
             broker
         };
-        let (first, is_done, mut tickets) = (start(1).await, Cell::new(false), Vec::new());
+        let first = start(1).await;
+        let is_done = Cell::new(false);
+        let mut tickets = Vec::new();
         let produce = async {
             for number in (0..).take_while(|_| !is_done.get()) {
                 let len = if number % 40 == 9 { LARGE } else { 8 };
@@ -46,7 +48,8 @@ async fn a_producer_that_never_retries_keeps_its_order_through_all_planned_moves
             }
         };
         let operate = async {
-            let (second, third) = (start(2).await, start(3).await);
+            let second = start(2).await;
+            let third = start(3).await;
             second.storage.close().await.unwrap();
             sleep(seconds(1)).await;
             first.cluster().leave().await;
@@ -107,13 +110,15 @@ async fn a_shard_without_an_owner_delays_its_producers_only_once() {
     let (cluster, topic) = cluster(8).await;
     let leaving = Broker::start(&cluster, &topic, options(1)).await;
     let heir = Broker::start(&cluster, &topic, options(2)).await;
-    let (log, memory) = (leaving.own_log(), leaving.storage.metrics().memory.records);
+    let log = leaving.own_log();
+    let memory = leaving.storage.metrics().memory.records;
     // The handover waits for this tenure.
     let tenure = leaving.cluster().tenure(Shard::of_log(log));
     let send = |number| send(&leaving, log, batch(number, LARGE), Relaying::AfterMove);
     tokio::join!(leaving.cluster().leave(), async {
         sleep(millis(100)).await;
-        let (began, waiting) = (Instant::now(), send(0));
+        let began = Instant::now();
+        let waiting = send(0);
         assert!(leaving.storage.metrics().memory.records > memory + LARGE);
         assert_eq!((waiting.await, began.elapsed().as_secs()), (Err(AppendError::NotLeader), 5));
         assert_eq!(send(1).now(), Some(Err(AppendError::NotLeader)));

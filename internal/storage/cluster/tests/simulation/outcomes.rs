@@ -39,7 +39,8 @@ struct History {
 impl History {
     async fn new(options: fn() -> Options) -> Self {
         let (cluster, topic) = cluster(1).await;
-        let (broker, log) = (Broker::start(&cluster, &topic, options()).await, topic.logs[0]);
+        let broker = Broker::start(&cluster, &topic, options()).await;
+        let log = topic.logs[0];
         let mut history =
             Self { cluster, topic, log, options, broker, producers: BTreeMap::new(), plain: Vec::new() };
         history.write_plain(1).await;

@@ -35,8 +35,11 @@ impl Clock for BrokenClock {
 #[tokio::test(start_paused = true)]
 async fn a_panic_stops_the_broker_and_leaves_nobody_waiting() {
     let (cluster, topic) = cluster(1).await;
-    let (host, log, reason) = (cluster.host(), topic.logs[0], Arc::new(std::sync::OnceLock::new()));
-    let (clock, noted) = (Arc::new(BrokenClock(host.clone(), false.into())), reason.clone());
+    let host = cluster.host();
+    let log = topic.logs[0];
+    let reason = Arc::new(std::sync::OnceLock::new());
+    let clock = Arc::new(BrokenClock(host.clone(), false.into()));
+    let noted = reason.clone();
     let faults = Arc::new(move |why: &str| drop(noted.set(why.to_owned())));
     let environment = Environment { clock: clock.clone(), faults, ..host.environment() };
     let broker = Broker::with(host, environment, &topic, options(1)).await.unwrap();
@@ -56,7 +59,8 @@ async fn a_panic_stops_the_broker_and_leaves_nobody_waiting() {
 #[tokio::test(start_paused = true)]
 async fn a_batch_that_names_a_wrong_view_cannot_overtake_an_upload() {
     let (cluster, topic) = cluster(2).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     let first = broker.append(log, batch(0, LARGE));
     let second = Produced { order_view: Some(broker.logs[&topic.logs[1]].clone()), ..batch(1, 8) };
     assert_eq!(broker.append(log, second).await, Err(AppendError::Moved));

@@ -20,7 +20,8 @@ use super::{
 #[tokio::test(start_paused = true)]
 async fn records_are_not_read_while_their_rows_are_being_deleted() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+    let log = topic.logs[0];
     fill(&broker, log).await;
     broker.read(log, ReadRequest::new(Offset(0), 1)).await.unwrap();
     broker.host.set_answer_delay(millis(100));
@@ -128,7 +129,8 @@ async fn a_refused_marker_does_not_refuse_the_first_batch_of_its_producer() {
         Broker::start(&cluster, &topic, options(1)).await,
         Broker::start(&cluster, &topic, options(2)).await,
     );
-    let (log, producer) = (old.own_log(), ProducerInstance::new(1, 0));
+    let log = old.own_log();
+    let producer = ProducerInstance::new(1, 0);
     let bytes = Marker { producer, outcome: Outcome::Abort }.to_batch(CREATED, 0);
     let marker =
         Produced { header: BatchHeader::parse(&bytes).unwrap(), bytes, stamp: Stamp::Keep, order_view: None };
@@ -207,7 +209,8 @@ async fn a_handover_waits_for_the_pending_batches_of_deleted_logs() {
 #[tokio::test(start_paused = true)]
 async fn a_log_that_another_broker_has_deleted_does_not_begin_again() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+    let log = topic.logs[0];
     broker.write(log, batch(0, LARGE)).await.unwrap();
     cluster.stores().mark_deleting(topic.id).await.unwrap();
     sleep(seconds(1)).await;
@@ -281,7 +284,8 @@ async fn a_dropped_download_leaves_no_block_in_the_cache() {
         broker.write(log, batch(number, LARGE)).await.unwrap();
     }
     broker.host.kill();
-    let (broker, keys) = (Broker::start(&cluster, &topic, options(1)).await, cluster.keys());
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let keys = cluster.keys();
     // The read downloads both objects. The first one fails after a while, and the read drops the other download.
     cluster.replace_object(&keys[0], None);
     broker.host.set_stalled_keys(Some("o/"));
@@ -293,7 +297,8 @@ async fn a_dropped_download_leaves_no_block_in_the_cache() {
     broker.host.set_stalled_keys(None);
 
     // An empty block would look like a download under way, so no new one would begin.
-    let (log, second) = (&broker.logs[&log], ReadRequest::new(Offset(1), 1));
+    let log = &broker.logs[&log];
+    let second = ReadRequest::new(Offset(1), 1);
     assert!(log.read_now(second).unwrap().is_none());
     log.prepare_read(second);
     assert!(within(seconds(1), async || log.read_now(second).unwrap().is_some()).await);

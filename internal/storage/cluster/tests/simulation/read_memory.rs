@@ -75,7 +75,8 @@ async fn reads_that_wait_for_several_runs_fit_into_the_size_of_the_cache() {
 /// Starts 20 reads, and takes their results after `taken_after`. Starts a download at 300 ms, and returns when it ended.
 async fn end_of_next_download(taken_after: Duration) -> Duration {
     let read = reader_of_four_objects().await;
-    let (began, untaken) = (Instant::now(), Vec::from_iter((0..20).map(|_| read(0, 1))));
+    let began = Instant::now();
+    let untaken = Vec::from_iter((0..20).map(|_| read(0, 1)));
     tokio::spawn(async move {
         sleep(taken_after).await;
         join_all(untaken).await

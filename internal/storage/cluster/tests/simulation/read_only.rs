@@ -11,7 +11,8 @@ async fn only_producers_stop_and_deleting_makes_room() {
     for has_bucket in [true, false] {
         let (cluster, topic) = cluster(1).await;
         let cluster = if has_bucket { cluster } else { cluster.without_bucket() };
-        let (first, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+        let first = Broker::start(&cluster, &topic, options(1)).await;
+        let log = topic.logs[0];
         let pending = first.append(log, batch(1, LARGE));
         cluster.set_read_only(true);
         pending.await.unwrap();
@@ -36,7 +37,8 @@ async fn a_copy_from_the_read_only_time_is_not_behind() {
     for has_bucket in [true, false] {
         let (cluster, topic) = cluster(1).await;
         let cluster = if has_bucket { cluster } else { cluster.without_bucket() };
-        let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+        let broker = Broker::start(&cluster, &topic, options(1)).await;
+        let log = topic.logs[0];
         broker.write(log, batch(1, 10)).await.unwrap();
         let copy = cluster.backup();
         cluster.set_read_only(true);

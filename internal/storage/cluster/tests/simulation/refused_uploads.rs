@@ -13,7 +13,8 @@ const MIB: usize = 1 << 20;
 #[tokio::test(start_paused = true)]
 async fn only_batches_above_the_limit_keep_failing() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     broker.host.set_upload_max(Some(MIB));
     let send = || (0..10).map(|number| broker.append(log, batch(number, 300_000)));
     let answers = timeout(seconds(15), join_all(send())).await.unwrap();
@@ -36,7 +37,8 @@ async fn only_batches_above_the_limit_keep_failing() {
 async fn smaller_batches_soon_pass_a_proxy_that_refuses_or_hangs() {
     for (hangs, fitting_bytes) in [(false, 900_000), (true, 400_000)] {
         let (cluster, topic) = cluster(1).await;
-        let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+        let broker = Broker::start(&cluster, &topic, options(1)).await;
+        let log = topic.logs[0];
         broker.host.set_upload_max(Some(1_000_000));
         broker.host.set_hangs_above_upload_max(hangs);
         let too_large = timeout(seconds(30), broker.write(log, batch(0, 2 * MIB))).await;
@@ -51,7 +53,8 @@ async fn smaller_batches_soon_pass_a_proxy_that_refuses_or_hangs() {
 async fn refused_merges_get_smaller_and_disturb_no_producer() {
     let (cluster, topic) = cluster(1).await;
     let broker = Broker::start(&cluster, &topic, Options { segment_bytes: 2 * MIB, ..options(1) }).await;
-    let (log, epoch) = (topic.logs[0], broker.epoch(topic.logs[0]));
+    let log = topic.logs[0];
+    let epoch = broker.epoch(topic.logs[0]);
     broker.host.set_upload_max(Some(MIB));
     for number in 0..30 {
         broker.write(log, batch(number, 200_000)).await.unwrap();
@@ -65,7 +68,8 @@ async fn refused_merges_get_smaller_and_disturb_no_producer() {
 #[tokio::test(start_paused = true)]
 async fn an_upload_that_never_gets_an_answer_fails_within_a_minute() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     broker.host.set_stalled_keys(Some("o/"));
     assert_eq!(timeout(seconds(60), broker.write(log, batch(0, LARGE))).await, Ok(Err(AppendError::Moved)));
     assert!(within(seconds(2), async || broker.write(log, batch(0, 10)).await.is_ok()).await);

@@ -67,7 +67,8 @@ async fn a_slow_download_holds_up_no_other_log() {
     owner.host.set_object_delay(millis(900));
     let large = relay.append_anywhere(log, batch(0, LARGE));
     sleep(millis(300)).await;
-    let (behind, began) = (relay.append_anywhere(log, batch(1, 8)), Instant::now());
+    let behind = relay.append_anywhere(log, batch(1, 8));
+    let began = Instant::now();
     relay.append_anywhere(other, batch(2, 8)).await.unwrap();
     assert!(began.elapsed() < millis(50));
     assert_eq!(offsets([large, behind]).await, [Ok(0), Ok(1)]);
@@ -195,7 +196,8 @@ async fn an_ordered_topic_keeps_its_order_and_gets_the_time_of_its_owner() {
     brokers.sort_by_key(|broker| broker.epoch(view));
     let [relay, owner] = brokers;
     let send = |number: usize| {
-        let (stamp, order_view) = (Stamp::AppendTime(TimestampMs(1)), Some(relay.logs[&view].clone()));
+        let stamp = Stamp::AppendTime(TimestampMs(1));
+        let order_view = Some(relay.logs[&view].clone());
         let batch = Produced { stamp, order_view, ..batch(number, [8, LARGE][number % 2]) };
         relay.append_anywhere(both.logs[number % 2], batch)
     };

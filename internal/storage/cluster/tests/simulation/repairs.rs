@@ -26,7 +26,8 @@ fn flip(cluster: &SimCluster, key: &str, at: usize, bits: u8) {
 async fn a_repair_pauses_only_the_shards_of_the_damaged_logs() {
     let (cluster, topic) = cluster(8).await;
     let uploading = |id| Options { inline_bytes_per_second: 0, ..options(id) };
-    let (first, log) = (Broker::start(&cluster, &topic, uploading(1)).await, topic.logs[0]);
+    let first = Broker::start(&cluster, &topic, uploading(1)).await;
+    let log = topic.logs[0];
     for number in 0..2 {
         first.write(log, batch(number, 10)).await.unwrap();
     }
@@ -35,8 +36,11 @@ async fn a_repair_pauses_only_the_shards_of_the_damaged_logs() {
     sleep(seconds(2)).await;
     let leader = |log| brokers.iter().find(|it| it.epoch(log).is_some());
     let epochs = || Vec::from_iter(topic.logs[1..].iter().map(|log| leader(*log).unwrap().epoch(*log)));
-    let (before, is_over, mut kept) = (epochs(), Cell::new(false), vec![(1, Some(1))]);
-    let (host, random) = (cluster.host(), SeededRandom::new(9));
+    let before = epochs();
+    let is_over = Cell::new(false);
+    let mut kept = vec![(1, Some(1))];
+    let host = cluster.host();
+    let random = SeededRandom::new(9);
     let planned = Repair::plan(&host, Arc::new(host.clone()), &random, true).await.unwrap();
     // The repair takes longer than a silent member may live.
     host.set_object_delay(seconds(2));
@@ -80,7 +84,8 @@ async fn one_damaged_byte_costs_only_its_batch() {
         let (cluster, topic) = cluster(1).await;
         let segment_bytes = if is_segment { 5 * len } else { 1 << 20 };
         let sized = || Options { segment_bytes, inline_bytes_per_second: 0, ..options(1) };
-        let (broker, log) = (Broker::start(&cluster, &topic, sized()).await, topic.logs[0]);
+        let broker = Broker::start(&cluster, &topic, sized()).await;
+        let log = topic.logs[0];
         let appends = (0..5).map(|number| broker.append(log, batch(number, 100)));
         futures_util::future::try_join_all(appends).await.unwrap();
         sleep(seconds(1)).await;
@@ -106,7 +111,8 @@ async fn lost_offsets_end_with_a_marker_only_at_the_end_of_the_log() {
     for (segment_bytes, is_last) in [(4000, true), (1 << 20, true), (4000, false)] {
         let (cluster, topic) = cluster(1).await;
         let sized = || Options { segment_bytes, inline_bytes_per_second: 0, ..options(1) };
-        let (broker, log) = (Broker::start(&cluster, &topic, sized()).await, topic.logs[0]);
+        let broker = Broker::start(&cluster, &topic, sized()).await;
+        let log = topic.logs[0];
         for _ in 0..2 {
             write(&broker, log, 0..100).await;
         }
@@ -177,7 +183,8 @@ async fn aborted_records_stay_hidden_after_the_repair_of_their_markers_segment()
             visible.insert(0, 1);
         }
         // A later transaction of the same producer is not hidden.
-        let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+        let broker = Broker::start(&cluster, &topic, options(1)).await;
+        let log = topic.logs[0];
         visible.push(broker.logs[&log].bounds().high_watermark.0);
         let producer = ProducerInstance::new(1, 1);
         begin_as(&cluster, &topic, &broker, producer).await;

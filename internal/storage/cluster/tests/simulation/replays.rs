@@ -59,14 +59,15 @@ impl Consumer {
             has_records: false,
             waits_since: None,
         };
-        let (positions, bytes_per_second) =
-            (logs.into_iter().map(start).collect(), CONSUMER_BYTES_PER_SECOND);
+        let positions = logs.into_iter().map(start).collect();
+        let bytes_per_second = CONSUMER_BYTES_PER_SECOND;
         Self { positions, order, partition_bytes: MIB, bytes_per_second, longest_wait: Duration::ZERO }
     }
 
     /// Returns the size of the response.
     async fn fetch(&mut self) -> usize {
-        let (mut total, mut announced) = (0, 1);
+        let mut total = 0;
+        let mut announced = 1;
         for index in 0..self.positions.len() {
             let max_bytes = self.partition_bytes.min(50 * MIB - total);
             for Position { log, next, .. } in self.positions.iter().take(index + 16).skip(announced) {
@@ -90,7 +91,8 @@ impl Consumer {
                     None => break,
                 }
             }
-            (total, *has_records) = (total + got, got > 0);
+            total += got;
+            *has_records = got > 0;
             let is_left_out = got == 0 && *next < log.bounds().high_watermark;
             *waits_since = is_left_out.then(|| waits_since.unwrap_or_else(Instant::now));
             self.longest_wait = self.longest_wait.max(waits_since.map_or(Duration::ZERO, |it| it.elapsed()));
@@ -155,7 +157,8 @@ fn cost(broker: &Broker, earlier: (u64, u64), bytes: usize) -> (f64, f64) {
 /// A cluster whose first `filled` logs each have this many batches of this size in segments.
 async fn in_segments(logs: u32, filled: usize, batches: usize, len: usize) -> (SimCluster, TopicRow, Broker) {
     let (cluster, topic) = cluster(logs).await;
-    let (broker, full) = (Broker::start(&cluster, &topic, defaults()).await, batch(0, len));
+    let broker = Broker::start(&cluster, &topic, defaults()).await;
+    let full = batch(0, len);
     for log in &topic.logs[..filled] {
         let writes = join_all((0..batches).map(|_| broker.write(*log, full.clone()))).await;
         assert!(writes.iter().all(Result::is_ok));
@@ -178,7 +181,8 @@ async fn check_replay_of_48_partitions(batches: usize, len: usize, orders: &[Ord
         let mut times = Vec::new();
         for delay in [0, 40] {
             broker = cold(&cluster, &topic, broker, millis(delay)).await;
-            let (began, at_start) = (Instant::now(), downloads(&broker, (0, 0)));
+            let began = Instant::now();
+            let at_start = downloads(&broker, (0, 0));
             let bytes = Consumer::new(broker.logs.values(), *order).replay(&broker).await;
             times.push(began.elapsed());
             assert_eq!(bytes, 48 * batches * batch(0, len).bytes.len());
@@ -212,7 +216,8 @@ async fn check_group_with_a_pause(batches: usize, len: usize, orders: &[Order], 
     for order in orders {
         for fetches in pauses_after {
             broker = cold(&cluster, &topic, broker, millis(40)).await;
-            let (at_start, broker) = (downloads(&broker, (0, 0)), &broker);
+            let at_start = downloads(&broker, (0, 0));
+            let broker = &broker;
             let member = |number: usize| async move {
                 let mut consumer = Consumer::new(broker.logs.values().skip(16 * number).take(16), *order);
                 if number > 0 {
@@ -340,7 +345,8 @@ async fn a_large_fetch_gets_all_that_it_asks_for() {
 async fn check_twelfths(objects: usize, gets_max: u64) {
     let (cluster, topic) = cluster(1200).await;
     let uploads_only = Options { inline_bytes_per_second: 0, ..defaults() };
-    let (mut broker, small) = (Broker::start(&cluster, &topic, uploads_only).await, batch(0, 3000));
+    let mut broker = Broker::start(&cluster, &topic, uploads_only).await;
+    let small = batch(0, 3000);
     for _ in 0..objects {
         let writes = join_all(topic.logs.iter().map(|log| broker.append(*log, small.clone()))).await;
         assert!(writes.iter().all(Result::is_ok));
@@ -351,7 +357,8 @@ async fn check_twelfths(objects: usize, gets_max: u64) {
         let member = |number: usize| {
             let is_own = |index: usize| number == if is_scattered { index % 12 } else { index / 100 };
             let logs = broker.logs.values().enumerate().filter(|(index, _)| is_own(*index));
-            let (mut consumer, broker) = (Consumer::new(logs.map(|(_, log)| log), Order::Rotating), &broker);
+            let mut consumer = Consumer::new(logs.map(|(_, log)| log), Order::Rotating);
+            let broker = &broker;
             async move { consumer.replay(broker).await }
         };
         let bytes: usize = join_all((0..members).map(member)).await.into_iter().sum();
@@ -381,7 +388,8 @@ async fn full_replays_of_twelfths() {
 async fn live_records_stay_in_memory_beside_a_replay() {
     let (cluster, topic, broker) = in_segments(28, 16, 20, 250_000).await;
     let broker = cold(&cluster, &topic, broker, millis(40)).await;
-    let (live, small) = (&topic.logs[16..], batch(0, 4000));
+    let live = &topic.logs[16..];
+    let small = batch(0, 4000);
     for round in 0..2 {
         // The consumer of these 2.4 MB comes after five seconds.
         let write = async {
@@ -408,7 +416,8 @@ async fn live_records_stay_in_memory_beside_a_replay() {
 #[tokio::test(start_paused = true)]
 async fn older_fresh_objects_keep_more_memory_than_a_merge_of_rows_needs() {
     let (cluster, topic, broker) = in_segments(9, 8, 20, 250_000).await;
-    let (broker, live) = (cold(&cluster, &topic, broker, millis(40)).await, topic.logs[8]);
+    let broker = cold(&cluster, &topic, broker, millis(40)).await;
+    let live = topic.logs[8];
     for _ in 0..10 {
         broker.write(live, batch(0, 1_000_000)).await.unwrap();
     }

@@ -27,7 +27,8 @@ async fn a_restore_ends_the_memberships_of_all_groups_but_share_groups() {
     for has_bucket in [true, false] {
         let (cluster, topic) = cluster(1).await;
         let cluster = if has_bucket { cluster } else { cluster.without_bucket() };
-        let (lost, stores) = (Broker::start(&cluster, &topic, options(1)).await, cluster.stores());
+        let lost = Broker::start(&cluster, &topic, options(1)).await;
+        let stores = cluster.stores();
         let member = |id: &str, is_static: bool| MemberRow {
             member_id: id.into(),
             instance_id: is_static.then(|| id.into()),
@@ -78,9 +79,11 @@ async fn a_restore_ends_the_memberships_of_all_groups_but_share_groups() {
 #[tokio::test(start_paused = true)]
 async fn the_objects_that_a_restore_has_stranded_are_freed_while_a_broker_runs() {
     let (cluster, topic) = cluster(1).await;
-    let (first, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let first = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     first.write(log, batch(0, LARGE)).await.unwrap();
-    let (backup, named) = (cluster.backup(), cluster.keys());
+    let backup = cluster.backup();
+    let named = cluster.keys();
     // The backup knows the first incarnation, but not the second.
     first.write(log, batch(1, LARGE)).await.unwrap();
     first.storage.close().await.unwrap();
@@ -101,7 +104,8 @@ async fn the_objects_that_a_restore_has_stranded_are_freed_while_a_broker_runs()
     broker.cluster().set_takeover_code(code(&broker).as_deref());
     sleep(seconds(30)).await;
     // This upload is in the bucket, and has no row yet.
-    let (keys, uploaded) = (cluster.keys().len(), cluster.rows().uploaded);
+    let keys = cluster.keys().len();
+    let uploaded = cluster.rows().uploaded;
     cluster.set_has_standby(false);
     let pending = broker.append(log, batch(22, LARGE));
     sleep(millis(500)).await;
@@ -150,7 +154,8 @@ async fn no_offset_is_used_again_after_a_restore() {
 #[tokio::test(start_paused = true)]
 async fn a_copy_of_the_database_frees_nothing() {
     let (cluster, topic) = cluster(1).await;
-    let (original, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let original = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     let copy = cluster.with_database(cluster.backup());
     let host = copy.host();
     // At first, the copy still has the mark.
@@ -161,7 +166,8 @@ async fn a_copy_of_the_database_frees_nothing() {
     }
 
     // The database is replaced while the command asks its question.
-    let (backup, host) = (cluster.backup(), cluster.host());
+    let backup = cluster.backup();
+    let host = cluster.host();
     let stranded = find_stranded(&host).await.unwrap();
     original.storage.close().await.unwrap();
     cluster.restore(backup);
@@ -171,12 +177,14 @@ async fn a_copy_of_the_database_frees_nothing() {
 #[tokio::test(start_paused = true)]
 async fn a_dump_frees_nothing_until_its_takeover_is_confirmed() {
     let (cluster, topic) = cluster(1).await;
-    let (original, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let original = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     let dump = cluster.dump();
     original.write(log, batch(0, LARGE)).await.unwrap();
     original.storage.close().await.unwrap();
     cluster.restore(dump);
-    let (unconfirmed, host) = (Broker::start(&cluster, &topic, options(1)).await, cluster.host());
+    let unconfirmed = Broker::start(&cluster, &topic, options(1)).await;
+    let host = cluster.host();
     sleep(seconds(30)).await;
     assert!(matches!(find_stranded(&host).await, Err(StrandedError::Copy)));
 
@@ -190,7 +198,8 @@ async fn the_start_after_a_restore_reports_the_first_missing_offset_unasked() {
     for has_segments in [false, true] {
         let (cluster, topic) = cluster(1).await;
         let options = if has_segments { tiny(1) } else { options(1) };
-        let (original, log) = (Broker::start(&cluster, &topic, options.clone()).await, topic.logs[0]);
+        let original = Broker::start(&cluster, &topic, options.clone()).await;
+        let log = topic.logs[0];
         let mut objects = Vec::new();
         for number in 0..20 {
             let before = cluster.keys();
@@ -198,7 +207,8 @@ async fn the_start_after_a_restore_reports_the_first_missing_offset_unasked() {
             sleep(seconds(if has_segments { 5 } else { 0 })).await;
             objects.push(Vec::from_iter(cluster.keys().into_iter().filter(|key| !before.contains(key))));
         }
-        let (backup, rows) = (cluster.backup(), cluster.rows());
+        let backup = cluster.backup();
+        let rows = cluster.rows();
         assert_eq!((rows.segments, rows.uploaded), if has_segments { (20, 0) } else { (0, 20) });
         original.storage.close().await.unwrap();
         objects[17..19].iter().flatten().for_each(|key| drop(cluster.replace_object(key, None)));

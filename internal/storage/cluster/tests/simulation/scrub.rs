@@ -152,7 +152,8 @@ async fn the_scrub_spends_no_more_than_its_allowance() {
 async fn known_damage_outlasts_its_broker_and_is_not_downloaded_at_each_retry() {
     for is_missing in [false, true] {
         let (cluster, topic) = with_segments(3, 1000).await;
-        let (key, log) = (&cluster.keys()[1], topic.logs[0]);
+        let key = &cluster.keys()[1];
+        let log = topic.logs[0];
         flip(&cluster, key);
         if is_missing {
             cluster.replace_object(key, None);

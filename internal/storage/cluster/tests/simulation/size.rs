@@ -48,7 +48,8 @@ async fn a_hundred_brokers() {
 
 /// Sends requests with a batch for each of the broker's next partitions.
 async fn produce(broker: &Broker, requests: usize, batches: usize, pause: Duration) {
-    let (mut logs, batch) = (broker.logs.keys().cycle(), batch(0, 100));
+    let mut logs = broker.logs.keys().cycle();
+    let batch = batch(0, 100);
     for _ in 0..requests {
         let answers = join_all(logs.by_ref().take(batches).map(|log| broker.append(*log, batch.clone())));
         assert!(answers.await.iter().all(Result::is_ok));

@@ -23,7 +23,8 @@ async fn timed(work: impl Future) -> Duration {
 
 /// Sends this many requests as Java does: five at a time, each with 16 KB for each log.
 async fn produce_like_java(broker: &Broker, logs: &[LogId], requests: usize) {
-    let (mut window, full) = (VecDeque::new(), batch(0, 16_000));
+    let mut window = VecDeque::new();
+    let full = batch(0, 16_000);
     for request in 0..requests + 5 {
         if request >= 5 {
             assert!(join_all(window.pop_front().unwrap_or(Vec::new())).await.iter().all(Result::is_ok));
@@ -66,7 +67,8 @@ async fn a_slow_upload_has_time_at_its_first_attempt() {
 #[tokio::test(start_paused = true)]
 async fn small_batches_are_quick_again_after_a_large_one() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     broker.host.set_object_delay(millis(400));
     let mut tickets = Vec::new();
     for number in 0..300 {
@@ -78,7 +80,8 @@ async fn small_batches_are_quick_again_after_a_large_one() {
     assert!(timed(async { assert!(join_all(tickets).await.iter().all(Result::is_ok)) }).await <= millis(10));
 
     // A producer with a window has gathered a larger batch while it waited.
-    let (large, small) = (broker.append(log, batch(300, LARGE)), broker.append(log, batch(301, 100)));
+    let large = broker.append(log, batch(300, LARGE));
+    let small = broker.append(log, batch(301, 100));
     large.await.and(small.await).unwrap();
     assert!(timed(broker.write(log, build(BatchBuilder::new(), 302, LARGE, 70))).await <= millis(10));
     broker.host.kill();

@@ -38,7 +38,8 @@ fn time_of(period: usize) -> TimestampMs {
 }
 
 fn batch_of(period: usize) -> Produced {
-    let (mut builder, mut value) = (BatchBuilder::new(), period.to_be_bytes().to_vec());
+    let mut builder = BatchBuilder::new();
+    let mut value = period.to_be_bytes().to_vec();
     value.resize(140, 0);
     builder
         .push(&NewRecord { timestamp: time_of(period), value: Some(&value), ..NewRecord::default() })
@@ -93,7 +94,8 @@ async fn a_month_of_a_quiet_topic_needs_few_downloads() {
 async fn a_join_delays_retention_by_at_most_the_segment_age_and_a_sixteenth() {
     for (segment_age, late_periods) in [(days(7), 4), (days(1) / 2 + seconds(600), 2)] {
         let (cluster, topic) = cluster(1).await;
-        let (broker, log) = (Broker::start(&cluster, &topic, quiet(1)).await, topic.logs[0]);
+        let broker = Broker::start(&cluster, &topic, quiet(1)).await;
+        let log = topic.logs[0];
         configure(&broker, segment_age, days(16));
         for period in 0..90 {
             pass_period(&broker, period).await;
@@ -107,7 +109,8 @@ async fn a_join_delays_retention_by_at_most_the_segment_age_and_a_sixteenth() {
 
 /// Writes transactions, of which each second one aborts. Each becomes a segment that is not joined yet.
 async fn write_transactions(cluster: &SimCluster, topic: &TopicRow, broker: &Broker, count: usize) {
-    let (log, producer) = (topic.logs[0], ProducerInstance::new(7, 0));
+    let log = topic.logs[0];
+    let producer = ProducerInstance::new(7, 0);
     configure(broker, millis(1), days(365));
     for number in 0..count {
         coordinate(cluster, topic, producer, Step::Add(log)).await;
@@ -157,7 +160,8 @@ async fn readers_get_each_record_and_aborted_transaction_once_during_a_join() {
 #[tokio::test(start_paused = true)]
 async fn joins_leave_out_deleted_records_and_go_on_behind_damage() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, quiet(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, quiet(1)).await;
+    let log = topic.logs[0];
     configure(&broker, millis(1), days(365));
     // These are more than a visit lists.
     for number in 0..300 {

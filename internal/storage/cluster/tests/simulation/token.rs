@@ -42,7 +42,8 @@ async fn a_running_broker_replaces_a_lost_token_but_not_a_foreign_one() {
 #[tokio::test(start_paused = true)]
 async fn a_start_replaces_the_token_if_the_mark_is_its_own() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     broker.write(log, batch(1, LARGE)).await.unwrap();
     broker.storage.close().await.unwrap();
     let token = cluster.replace_object("cluster", None);

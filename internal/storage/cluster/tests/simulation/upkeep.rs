@@ -33,7 +33,8 @@ pub async fn assert_becomes_empty(cluster: &SimCluster) {
 #[tokio::test(start_paused = true)]
 async fn retention_deletes_by_size_and_by_time() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+    let log = topic.logs[0];
     fill(&broker, log).await;
     let retention_age = Some(Duration::from_secs(3600));
     broker.logs[&log].set_settings(LogSettings {
@@ -42,7 +43,8 @@ async fn retention_deletes_by_size_and_by_time() {
         ..Default::default()
     });
     sleep(seconds(2)).await;
-    let (size, kept) = (broker.logs[&log].size(), broker.numbers(log).await);
+    let size = broker.logs[&log].size();
+    let kept = broker.numbers(log).await;
     assert!((5000..7000).contains(&size), "{size}");
     assert_eq!(kept, Vec::from_iter(40 - kept.len()..40));
 
@@ -57,7 +59,8 @@ async fn retention_deletes_by_size_and_by_time() {
 #[tokio::test(start_paused = true)]
 async fn a_deleted_topic_leaves_the_bucket() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+    let log = topic.logs[0];
     fill(&broker, log).await;
     broker.write(log, batch(40, 10)).await.unwrap();
     assert!(cluster.rows().segments > 5);
@@ -71,7 +74,8 @@ async fn a_deleted_topic_leaves_the_bucket() {
 #[tokio::test(start_paused = true)]
 async fn orphans_and_replaced_objects_leave_the_bucket_after_the_delay() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+    let log = topic.logs[0];
     fill(&broker, log).await;
     broker.host.set_reaches_database(false);
     let before = cluster.keys().len();
@@ -91,7 +95,8 @@ async fn orphans_and_replaced_objects_leave_the_bucket_after_the_delay() {
 async fn objects_that_cannot_be_deleted_or_listed_keep_no_others() {
     warnings::collect();
     let (cluster, topic) = cluster(1).await;
-    let (log, mut prefixes) = (topic.logs[0], Vec::new());
+    let log = topic.logs[0];
+    let mut prefixes = Vec::new();
     for _ in 0..2 {
         let broker =
             Broker::start(&cluster, &topic, Options { deletion_delay: Duration::MAX, ..tiny(1) }).await;
@@ -123,7 +128,8 @@ async fn objects_that_cannot_be_deleted_or_listed_keep_no_others() {
 async fn runs_beside_a_lost_row_are_merged_only_once() {
     let (cluster, topic) = cluster(1).await;
     let uploading = || Options { inline_bytes_per_second: 0, ..tiny(1) };
-    let (broker, log) = (Broker::start(&cluster, &topic, uploading()).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, uploading()).await;
+    let log = topic.logs[0];
     for (number, flaw) in [None, Some(Flaw::EarlyAnswer), None].into_iter().enumerate() {
         cluster.set_flaw(flaw);
         broker.write(log, batch(number, 10)).await.unwrap();
@@ -144,7 +150,8 @@ async fn runs_beside_a_lost_row_are_merged_only_once() {
 #[tokio::test(start_paused = true)]
 async fn the_check_and_readers_find_each_missing_or_damaged_object() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+    let log = topic.logs[0];
     fill(&broker, log).await;
     broker.write(log, batch(40, 1100)).await.unwrap();
     sleep(seconds(15)).await;
@@ -229,7 +236,8 @@ fn batch_at(time: i64, max_timestamp: i64) -> Produced {
 #[tokio::test(start_paused = true)]
 async fn a_young_batch_without_a_greatest_timestamp_stays_and_so_do_all_after_a_change_of_the_clock() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+    let log = topic.logs[0];
     for batch in [batch_at(0, 0), batch_at(CREATED.0, -1), batch_at(0, 0)] {
         broker.write(log, batch).await.unwrap();
     }
@@ -247,7 +255,8 @@ async fn a_young_batch_without_a_greatest_timestamp_stays_and_so_do_all_after_a_
 #[tokio::test(start_paused = true)]
 async fn a_broker_whose_clock_has_jumped_loads_the_producers_of_its_shards() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     let numbered = |sequence| build(builder(ProducerInstance::new(7, 0), sequence), 0, 10, 1);
     for sequence in [0, 1] {
         broker.write(log, numbered(sequence)).await.unwrap();

@@ -24,7 +24,8 @@ fn sequenced(sequence: i32, len: usize, records: i32) -> Produced {
 
 /// Sends one batch to each log as librdkafka does, and returns the time for that.
 async fn send_each(logs: &[LogId], append: impl Fn(usize, LogId) -> Ticket) -> Duration {
-    let (began, mut window) = (Instant::now(), VecDeque::new());
+    let began = Instant::now();
+    let mut window = VecDeque::new();
     for (index, log) in logs.iter().enumerate() {
         window.push_back(append(index, *log));
         if window.len() == 5 {
@@ -58,10 +59,8 @@ async fn five_batches_for_different_logs_are_uploaded_early_beside_a_busy_neighb
 #[tokio::test(start_paused = true)]
 async fn a_relay_uploads_five_batches_for_different_logs_early() {
     let (cluster, topic) = cluster(64).await;
-    let (owner, relay) = (
-        Broker::start(&cluster, &topic, options(1)).await,
-        Broker::start(&cluster, &topic, options(2)).await,
-    );
+    let owner = Broker::start(&cluster, &topic, options(1)).await;
+    let relay = Broker::start(&cluster, &topic, options(2)).await;
     let logs = Vec::from_iter(topic.logs.iter().copied().filter(|log| owner.epoch(*log).is_some()));
     let time = send_each(&logs[..20], |_, log| relay.append_anywhere(log, sequenced(0, LARGE, 1))).await;
     assert!(time < millis(2 * 250 + 60 * 4), "{time:?}");

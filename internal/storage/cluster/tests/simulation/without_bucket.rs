@@ -34,11 +34,13 @@ async fn the_first_broker_decides_whether_there_is_a_bucket() {
 #[tokio::test(start_paused = true)]
 async fn neither_a_start_after_a_crash_nor_deletion_waits_for_a_mark() {
     let (cluster, topic) = cluster(1).await;
-    let (cluster, log) = (cluster.without_bucket(), topic.logs[0]);
+    let cluster = cluster.without_bucket();
+    let log = topic.logs[0];
     let broker = Broker::start(&cluster, &topic, tiny(1)).await;
     fill(&broker, log).await;
     broker.host.kill();
-    let (began, broker) = (Instant::now(), Broker::start(&cluster, &topic, tiny(1)).await);
+    let began = Instant::now();
+    let broker = Broker::start(&cluster, &topic, tiny(1)).await;
     assert!(began.elapsed() < seconds(3), "{:?}", began.elapsed());
     assert_eq!(broker.numbers(log).await, Vec::from_iter(0..40));
     let log = &broker.logs[&log];
@@ -50,9 +52,11 @@ async fn neither_a_start_after_a_crash_nor_deletion_waits_for_a_mark() {
 #[tokio::test(start_paused = true)]
 async fn a_running_broker_skips_a_former_primary_and_stops_on_a_restored_one() {
     let (cluster, topic) = cluster(1).await;
-    let (cluster, log) = (cluster.without_bucket(), topic.logs[0]);
+    let cluster = cluster.without_bucket();
+    let log = topic.logs[0];
     let broker = Broker::start(&cluster, &topic, options(1)).await;
-    let (former, backup) = (cluster.with_database(cluster.backup()), cluster.backup());
+    let former = cluster.with_database(cluster.backup());
+    let backup = cluster.backup();
     broker.write(log, batch(0, 10)).await.unwrap();
     broker.host.set_other_server(Some(former));
     for _ in 0..2 {
@@ -68,7 +72,8 @@ async fn a_running_broker_skips_a_former_primary_and_stops_on_a_restored_one() {
 #[tokio::test(start_paused = true)]
 async fn a_busy_log_is_rewritten_once() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster.without_bucket(), &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster.without_bucket(), &topic, options(1)).await;
+    let log = topic.logs[0];
     for number in 0..300 {
         broker.write(log, batch(number, 50_000)).await.unwrap();
         sleep(millis(20)).await;
@@ -85,7 +90,8 @@ async fn a_broker_that_has_lost_records_fences_clients_and_raises_epochs_before_
     // With failovers, the backup knows neither the last incarnation nor its epoch.
     for failovers in [0, 3] {
         let (cluster, topic) = cluster(2).await;
-        let (cluster, log) = (cluster.without_bucket(), topic.logs[0]);
+        let cluster = cluster.without_bucket();
+        let log = topic.logs[0];
         let broker = Broker::start(&cluster, &topic, options(1)).await;
         coordinate(&cluster, &topic, ProducerInstance::new(7, 0), Step::Add(topic.logs[1])).await;
         broker.write(log, batch(0, 10)).await.unwrap();

@@ -53,7 +53,9 @@ impl LogCheckpoint {
     pub fn extend(&mut self, end: SegmentEnd, next: Offset) -> bool {
         let is_new = next > self.flushed_end;
         if is_new {
-            (self.active, self.flushed_end, self.unsorted) = (Some(end.extend(self.active)), next, None);
+            self.active = Some(end.extend(self.active));
+            self.flushed_end = next;
+            self.unsorted = None;
         }
         is_new
     }

@@ -58,7 +58,8 @@ pub fn decode_frames(
 ) -> Result<usize, CheckpointError> {
     check_header(bytes, path)?;
     let damaged = |at, what| CheckpointError::Damaged { path: path.to_path_buf(), at, what };
-    let (mut at, mut number) = (FILE_HEADER, 0);
+    let mut at = FILE_HEADER;
+    let mut number = 0;
     while at < bytes.len() {
         let Some((frame, len)) = decode_frame(&bytes[at..], number) else { break };
         each(at, frame);
@@ -88,7 +89,9 @@ pub fn salvage_frames(
     if let Err(error @ CheckpointError::Newer { .. }) = check_header(bytes, path) {
         return Err(error);
     }
-    let (mut at, mut number, mut is_whole) = (FILE_HEADER, 0, true);
+    let mut at = FILE_HEADER;
+    let mut number = 0;
+    let mut is_whole = true;
     while at < bytes.len() {
         if let Some((frame, len)) = decode_frame(&bytes[at..], number) {
             each(number, frame);

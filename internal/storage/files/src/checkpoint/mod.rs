@@ -99,9 +99,11 @@ impl Checkpoints {
         let Some(number) = newest else { return Ok(loaded) };
         let path = path(&loaded.dir, number);
         let bytes = read_file(loaded.disk.as_ref(), &path).map_err(io(&path))?;
-        let (mut last, mut frames) = (0, 0);
+        let mut last = 0;
+        let mut frames = 0;
         let end = decode_frames(&bytes, &path, |at, frame| {
-            (last, frames) = (at, frames + 1);
+            last = at;
+            frames += 1;
             loaded.current.apply(frame);
         })?;
         if last > FILE_HEADER {
@@ -199,7 +201,8 @@ impl Checkpoints {
     /// Reads the file from the disk again. If it is damaged, returns the cause, and the next increment begins a new file.
     pub fn verify(&mut self) -> Result<(), String> {
         let Some(open) = self.file.take() else { return Ok(()) };
-        let (path, mut bytes) = (path(&self.dir, self.next_number - 1), vec![0; open.len as usize]);
+        let path = path(&self.dir, self.next_number - 1);
+        let mut bytes = vec![0; open.len as usize];
         let file = UncachedFile::open(self.disk.as_ref(), &path, Box::new(|_| Ok(())));
         let read = file.and_then(|file| file.read_at(&mut bytes, 0));
         let read = read.map_err(|error| format!("cannot read {}: {error}", path.display()))?;
@@ -314,7 +317,8 @@ mod tests {
         checkpoints
             .write(Increment { replay_from: 5, clean: true, changed, ..Increment::default() })
             .unwrap();
-        let (image, expected) = (disk.image(), checkpoints.current().clone());
+        let image = disk.image();
+        let expected = checkpoints.current().clone();
         let mut went_on = 0;
         for at in 0.. {
             let disk: Arc<dyn Disk> = Arc::new(SimDisk::from_image(image.clone()));

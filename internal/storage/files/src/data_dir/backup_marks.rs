@@ -41,7 +41,8 @@ pub fn cut_file(dir: &Path) -> Option<PathBuf> {
     }
     lines.find_map(|line| {
         let (number, len) = line.split_once(' ')?;
-        let (file, len) = (path(&dir.join("wal"), number.parse().ok()?), len.parse::<u64>().ok()?);
+        let file = path(&dir.join("wal"), number.parse().ok()?);
+        let len = len.parse::<u64>().ok()?;
         (fs::metadata(&file).map_or(0, |about| about.len()) < len).then_some(file)
     })
 }

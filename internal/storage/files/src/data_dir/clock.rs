@@ -34,7 +34,8 @@ pub struct ClockFile {
 impl ClockFile {
     /// Tells the judge the last known time. It writes nothing, and must come before recovery changes the times of files.
     pub fn load(disk: Arc<dyn Disk>, dir: &Path, time: Arc<TimeJudge>) -> Self {
-        let (path, mut bytes) = (dir.join(CLOCK_FILE), [0; STORED_TIME_BYTES]);
+        let path = dir.join(CLOCK_FILE);
+        let mut bytes = [0; STORED_TIME_BYTES];
         let read =
             disk.open(&path, Access::Read, FileKind::Cached).and_then(|file| file.read_at(&mut bytes, 0));
         let estimate = match read {

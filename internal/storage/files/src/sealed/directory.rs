@@ -78,7 +78,8 @@ pub struct Cursor {
 impl Directory {
     /// Fills an empty file with these batches, which are sorted by log and offset, and syncs it.
     pub fn write(&self, batches: &mut dyn Iterator<Item = SealedBatch>) -> io::Result<()> {
-        let (mut bytes, mut written) = (Vec::new(), 0);
+        let mut bytes = Vec::new();
+        let mut written = 0;
         for page in 0.. {
             let start = bytes.len();
             bytes.put_slice(&MAGIC);
@@ -167,7 +168,8 @@ impl Directory {
     }
 
     fn decode(&self, mut entry: &[u8]) -> SealedBatch {
-        let (log, base) = (LogId(entry.get_u64_le()), Offset(entry.get_i64_le()));
+        let log = LogId(entry.get_u64_le());
+        let base = Offset(entry.get_i64_le());
         SealedBatch {
             log,
             base,
@@ -199,7 +201,8 @@ impl Cursor {
     fn load(&mut self, page: u64) -> io::Result<()> {
         let read = self.directory.file.read_at(&mut self.bytes, page * BLOCK as u64)?;
         let (magic, mut header) = self.bytes.split_at(MAGIC.len());
-        let (crc, entries) = (header.get_u32_le(), header.get_u32_le() as usize);
+        let crc = header.get_u32_le();
+        let entries = header.get_u32_le() as usize;
         if read < BLOCK
             || magic != MAGIC
             || entries > PAGE_ENTRIES
@@ -211,7 +214,9 @@ impl Cursor {
                 format!("page {page} of {} is damaged", name.display()),
             ));
         }
-        (self.page, self.entries, self.index) = (page, entries, 0);
+        self.page = page;
+        self.entries = entries;
+        self.index = 0;
         Ok(())
     }
 }

@@ -40,7 +40,8 @@ impl Unsorted {
 /// Those of `files` that may hold a batch of these logs.
 pub fn needed_files(files: &[SealedFile], mut logs: Vec<Unsorted>) -> Vec<SealedFile> {
     logs.sort_by_key(|log| log.first_file);
-    let (mut logs, mut needed_until) = (logs.into_iter().peekable(), None);
+    let mut logs = logs.into_iter().peekable();
+    let mut needed_until = None;
     let is_needed = |file: &SealedFile| {
         while let Some(log) = logs.next_if(|log| log.first_file <= file.sequence) {
             needed_until = needed_until.max(Some(log.last_file));

@@ -105,7 +105,8 @@ impl Cleaned {
 /// A damaged base offset looks like a gap too. But then the batch overlaps the next one, or passes the segment's `end`.
 pub fn has_gap(file: &dyn DiskFile, base: Offset, end: Offset) -> io::Result<bool> {
     let mut walk = Walk::new(file, file.len()?, Some(base)).with_gaps(true);
-    let (mut next, mut follows_gap) = (Some(base), false);
+    let mut next = Some(base);
+    let mut follows_gap = false;
     while let Some(found) = walk.next()? {
         (next, follows_gap) = match found {
             Found::Batch { header, fault: None, .. } if header.next_offset() <= end => {

@@ -40,7 +40,8 @@ impl Digest {
             return None;
         }
         let entry = offset_entry(base, header.last_offset(), at)?;
-        (self.entries, self.index_crc) = (self.entries + 1, crc32c::crc32c_append(self.index_crc, &entry));
+        self.entries += 1;
+        self.index_crc = crc32c::crc32c_append(self.index_crc, &entry);
         Some(entry)
     }
 
@@ -98,7 +99,8 @@ impl BatchList {
         if self.is_intact == Some(false) {
             return Ok(None);
         }
-        let (batch, last) = (Some(ListedBatch::of(at, header)), header.last_offset());
+        let batch = Some(ListedBatch::of(at, header));
+        let last = header.last_offset();
         if self.batch(self.next)? == batch || self.find(last)? == batch {
             return Ok(Some(true));
         }
@@ -111,7 +113,8 @@ impl BatchList {
         if let Some(known) = self.is_intact {
             return Ok(known);
         }
-        let (mut at, mut crc) = (0, 0);
+        let mut at = 0;
+        let mut crc = 0;
         while at < self.digest.index_len() && self.load(at)? > 0 {
             crc = crc32c::crc32c_append(crc, &self.page);
             at += self.page.len() as u64;

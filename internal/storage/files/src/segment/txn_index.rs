@@ -53,11 +53,13 @@ impl TxnIndex {
 
     /// Writes more entries, and returns the longer index.
     pub fn append(self, file: &dyn DiskFile, aborted: &[Aborted]) -> io::Result<Self> {
-        let (mut longer, mut bytes) = (self, Vec::with_capacity(aborted.len() * TXN_ENTRY));
+        let mut longer = self;
+        let mut bytes = Vec::with_capacity(aborted.len() * TXN_ENTRY);
         for it in aborted {
             put_entry(it, &mut bytes);
-            (longer.entries, longer.first, longer.last) =
-                (longer.entries + 1, longer.first.min(it.first), it.last);
+            longer.entries += 1;
+            longer.first = longer.first.min(it.first);
+            longer.last = it.last;
         }
         file.write_all_at(&[IoSlice::new(&bytes)], self.len())?;
         Ok(Self { crc: crc32c::crc32c_append(self.crc, &bytes), ..longer })

@@ -89,8 +89,8 @@ pub struct Finding {
 impl SegmentToVerify {
     /// Reads the whole segment. Returns the number of its batches.
     pub fn verify(&self, report: &mut dyn FnMut(Finding)) -> io::Result<u64> {
-        let (&Self { base, end, lens: [len, index_len, times_len], .. }, [log, index, times]) =
-            (self, &self.files);
+        let &Self { base, end, lens: [len, index_len, times_len], .. } = self;
+        let [log, index, times] = &self.files;
         let mut offsets = IndexChecker::<OFFSET_ENTRY>::new(index.as_ref(), index_len, Part::Index);
         let mut stamps = IndexChecker::<TIME_ENTRY>::new(times.as_ref(), times_len, Part::TimeIndex);
         let mut list = BatchList::new(base, self.digest, Some(index.clone()));
@@ -99,10 +99,14 @@ impl SegmentToVerify {
         }
         let mut walk = Walk::new(log.as_ref(), len, Some(base)).with_gaps(self.is_cleaned).with_list(list);
         let mut uncleaned_end = end.filter(|_| !self.is_cleaned);
-        let (mut batches, mut digest, mut newest, mut is_whole) = (0, Digest::EMPTY, TimestampMs::NONE, true);
+        let mut batches = 0;
+        let mut digest = Digest::EMPTY;
+        let mut newest = TimestampMs::NONE;
+        let mut is_whole = true;
         let mut indexed_newest = TimestampMs::NONE;
         // The offsets after the last intact batch, and after the one before it.
-        let (mut next, mut earlier) = (base, base);
+        let mut next = base;
+        let mut earlier = base;
         // The latest fault. It waits for the next intact batch, which tells the lost offsets.
         let mut pending = None;
         let lost =
@@ -136,8 +140,9 @@ impl SegmentToVerify {
                             report(lost(fault, next..header.base_offset));
                         }
                         digest.add(base, at, &header);
-                        (earlier, next, newest) =
-                            (next, header.next_offset(), newest.max(header.max_timestamp));
+                        earlier = next;
+                        next = header.next_offset();
+                        newest = newest.max(header.max_timestamp);
                         if at > 0 && offsets.last == at {
                             indexed_newest = newest;
                         }
@@ -169,7 +174,8 @@ impl SegmentToVerify {
 
     /// Whether a reader certainly gets from the index to the batch with `offset`. A damaged header on the way prevents that.
     pub fn leads_to(&self, offset: Offset) -> io::Result<bool> {
-        let (&Self { base, lens: [len, index_len, _], .. }, [log, index, _]) = (self, &self.files);
+        let &Self { base, lens: [len, index_len, _], .. } = self;
+        let [log, index, _] = &self.files;
         let mut entry = [0; OFFSET_ENTRY];
         let before = entries_before(|buf, at| index.read_at(buf, at), index_len, base, offset, len)?;
         if let Some(last) = before.checked_sub(1) {

@@ -144,7 +144,8 @@ impl<'a> Walk<'a> {
             Err(what) => what,
         };
         let until = self.search(at + 1)?;
-        (self.at, self.exact) = (until, false);
+        self.at = until;
+        self.exact = false;
         Ok(Some(Found::Gap { at, until, what }))
     }
 
@@ -156,7 +157,8 @@ impl<'a> Walk<'a> {
         }
         let header = self.header(at)?.ok().filter(|header| self.follows(header));
         let header = header.ok_or_else(|| io::Error::new(ErrorKind::InvalidData, "no batch follows here"))?;
-        (self.at, self.expected) = (at + header.length as u64, Some(header.next_offset()));
+        self.at = at + header.length as u64;
+        self.expected = Some(header.next_offset());
         Ok(Some((at, header)))
     }
 
@@ -176,7 +178,8 @@ impl<'a> Walk<'a> {
             _ => (None, Some(header.next_offset())),
         };
         self.at = at + header.length as u64;
-        (self.expected, self.exact) = (next, fault.is_none());
+        self.expected = next;
+        self.exact = fault.is_none();
         Found::Batch { at, header, fault }
     }
 
@@ -323,7 +326,8 @@ mod tests {
         let file = RealDisk::new(false).open(&path, Access::CreateNew, FileKind::Cached).unwrap();
         file.write_all_at(&[IoSlice::new(bytes)], 0).unwrap();
         let mut walk = Walk::new(file.as_ref(), bytes.len() as u64, Some(Offset(0)));
-        let (mut good, mut bad) = (Vec::new(), Vec::new());
+        let mut good = Vec::new();
+        let mut bad = Vec::new();
         while let Some(found) = walk.next().unwrap() {
             match found {
                 Found::Batch { header, fault: None | Some(Fault::Offset { .. }), .. } => {
@@ -383,7 +387,8 @@ mod tests {
         damaged[4096..8192].fill(0);
         let len = whole.len() / 100;
         let (good, bad) = walk(&damaged[..whole.len() - 1]);
-        let (first, next) = (4096 / len, 8192_usize.div_ceil(len));
+        let first = 4096 / len;
+        let next = 8192_usize.div_ceil(len);
         assert_eq!(good.len(), 99 - (next - first));
         assert_eq!(bad.last(), Some(&((99 * len) as u64, whole.len() as u64 - 1)));
         assert_eq!(bad.len(), 2, "{bad:?}");

@@ -135,7 +135,8 @@ pub fn scan(
         let rest;
         (scan.next_lsn, scan.last_record, rest) =
             scan_file(dir, file, scan.next_lsn, may_have_gaps.then_some(durable_end), &mut replayed)?;
-        (scan.has_gap, scan.has_torn_end) = (rest == Rest::Gap, rest == Rest::Torn && !checkpoint.clean);
+        scan.has_gap = rest == Rest::Gap;
+        scan.has_torn_end = rest == Rest::Torn && !checkpoint.clean;
     }
     if scan.next_lsn < durable_end {
         let what = format!(
@@ -266,7 +267,8 @@ fn scan_file(
     }
     let bytes = read_blocks(file.file.as_ref(), file.header.file_len)
         .map_err(|error| WalError::Io { path: path(dir, file.number), error })?;
-    let (mut at, mut last) = (BLOCK, 0..0);
+    let mut at = BLOCK;
+    let mut last = 0..0;
     while let Some(record) = read_record(&bytes[at.min(bytes.len())..], &file.header, lsn) {
         for (entry, header) in &record.entries {
             let outcome = match (entry, header) {

@@ -124,7 +124,9 @@ impl ExtentCache {
 
     /// Reads the first bytes of a range. Also returns where these bytes end, or the damage.
     pub(super) fn read(&self, file: FileId, range: Range<u64>) -> (Result<Bytes, RemoteError>, u64) {
-        let (at, mut end, mut is_second) = (range.start, range.end, false);
+        let at = range.start;
+        let mut end = range.end;
+        let mut is_second = false;
         // A read begins with a header. If its announcement still waits, the same request can bring the batches.
         for (id, announced, _) in &self.announced.lock().waiting {
             if *id == file && announced.contains(&at) {
@@ -151,7 +153,8 @@ impl ExtentCache {
             self.extents.lock().retain(|it| !Arc::ptr_eq(&it.answer, &extent.answer));
             // The error of read-ahead may be old. A missing piece may have moved, and damage may lie in a later block.
             if answer.is_err() && !is_second && (is_damaged || extent.is_ahead()) {
-                (end, is_second) = (at + 1, true);
+                end = at + 1;
+                is_second = true;
                 continue;
             }
             if answer.is_ok() || is_damaged {
@@ -225,7 +228,8 @@ impl ExtentCache {
 
     /// Notes that a range was read. If it still waited for memory, the earlier announcements were probably in vain.
     fn skip_announced(&self, file: FileId, read: Range<u64>) {
-        let (now, mut announced) = (self.clock.monotonic(), self.announced.lock());
+        let now = self.clock.monotonic();
+        let mut announced = self.announced.lock();
         let is_read = |(id, range, _): &(FileId, Range<u64>, _)| {
             *id == file && range.start < read.end && read.start < range.end
         };
@@ -245,7 +249,8 @@ impl ExtentCache {
     }
 
     fn start_announced(&self) {
-        let (now, next) = (self.clock.monotonic(), || self.announced.lock().waiting.pop_front());
+        let now = self.clock.monotonic();
+        let next = || self.announced.lock().waiting.pop_front();
         while let Some((file, range, wait_end)) = next() {
             if now < wait_end
                 && let rest = self.load(file, range, Need::Announced)
@@ -272,7 +277,8 @@ impl ExtentCache {
                     for it in
                         self.extents.lock().iter_mut().filter(|it| Arc::ptr_eq(&it.answer, &found.answer))
                     {
-                        (it.need, it.expires_at) = (need, self.clock.monotonic() + ANNOUNCED_KEPT_FOR);
+                        it.need = need;
+                        it.expires_at = self.clock.monotonic() + ANNOUNCED_KEPT_FOR;
                     }
                     found.range.end
                 }
@@ -324,7 +330,8 @@ impl ExtentCache {
         if let Some(found) = turn.as_ref().and_then(|_| self.find(file, range.start)) {
             return Ok(found);
         }
-        let (clock, began) = (self.clock.clone(), self.clock.monotonic());
+        let clock = self.clock.clone();
+        let began = self.clock.monotonic();
         let pending = self.source.start_read(piece.object, start..end);
         let answer: PendingRead = Box::new(move || {
             let answer = pending();

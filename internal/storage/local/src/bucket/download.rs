@@ -90,12 +90,16 @@ impl Downloader {
 
     /// Tries each file once. Fails if the bucket is down, or if the disk has no room for some files.
     fn pass(&mut self) -> io::Result<()> {
-        let (mut wanted, now) = (self.wanted(), self.remote.reads.clock.monotonic());
+        let mut wanted = self.wanted();
+        let now = self.remote.reads.clock.monotonic();
         self.failures = wanted.iter().filter_map(|file| self.failures.remove_entry(&file.row.id)).collect();
         wanted.retain(|file| self.failures.get(&file.row.id).is_none_or(|failure| now >= failure.retry_at));
-        let (mut rest, mut lacking_bytes) = (wanted.iter().map(|file| &file.row).peekable(), 0);
+        let mut rest = wanted.iter().map(|file| &file.row).peekable();
+        let mut lacking_bytes = 0;
         while rest.peek().is_some() {
-            let (mut group, mut bytes, room) = (Vec::new(), 0, self.room()?);
+            let mut group = Vec::new();
+            let mut bytes = 0;
+            let room = self.room()?;
             while let Some(row) = rest.next_if(|row| {
                 group.is_empty() || (group.len() < GROUP_FILES && bytes + row.len <= GROUP_BYTES)
             }) {
@@ -116,7 +120,9 @@ impl Downloader {
 
     /// The files to download, in their order. It also counts the bytes that are left.
     fn wanted(&self) -> Vec<Arc<RemoteFile>> {
-        let (disk, mut wanted, mut bytes) = (&self.remote.disk, Vec::new(), 0);
+        let disk = &self.remote.disk;
+        let mut wanted = Vec::new();
+        let mut bytes = 0;
         for folder in disk.folders() {
             let log = folder.and_then(|id| self.logs.live(id));
             let keeps_first = log.as_ref().is_some_and(|log| {
@@ -170,7 +176,8 @@ impl Downloader {
     }
 
     fn download_group(&mut self, group: &[&CatalogFile]) -> io::Result<()> {
-        let (mut done, mut result) = (Vec::new(), Ok(()));
+        let mut done = Vec::new();
+        let mut result = Ok(());
         for (at, row) in group.iter().enumerate() {
             group[at..]
                 .iter()
@@ -202,7 +209,8 @@ impl Downloader {
         let disk = &self.remote.disk.local;
         unless_missing(disk.remove_file(new))?;
         let file = disk.open(new, Access::CreateNew, FileKind::Cached)?;
-        let (conditions, mut done) = (&self.remote.reads.conditions, 0);
+        let conditions = &self.remote.reads.conditions;
+        let mut done = 0;
         while let Err(error) = self.remote.copy(row, done..row.len, &mut |bytes, at| {
             self.write(row, file.as_ref(), bytes, at).map(|()| done += bytes.len() as u64)
         }) {
@@ -263,14 +271,15 @@ impl Downloader {
     fn note_failure(&mut self, row: &CatalogFile, error: &io::Error) {
         if self.remote.contains(row.name) {
             let pause = self.failures.get(&row.id).map_or(TICK, |failure| PAUSE_MAX.min(failure.pause * 2));
-            let (case, retry_at) =
-                (Case::new(&row.name.to_string(), error), self.remote.reads.clock.monotonic() + pause);
+            let case = Case::new(&row.name.to_string(), error);
+            let retry_at = self.remote.reads.clock.monotonic() + pause;
             self.failures.insert(row.id, FileFailure { case, pause, retry_at });
         }
     }
 
     fn log_progress(&mut self, done: &[CatalogFile]) {
-        let (bytes, now) = (done.iter().map(|row| row.len).sum(), self.remote.reads.clock.monotonic());
+        let bytes = done.iter().map(|row| row.len).sum();
+        let now = self.remote.reads.clock.monotonic();
         let left = self.remote.download_bytes().saturating_sub(bytes);
         self.remote.download_bytes.store(left, Ordering::Relaxed);
         if bytes == 0 {

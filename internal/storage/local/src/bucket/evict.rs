@@ -26,7 +26,8 @@ impl RemoteFiles {
         segments: &[Arc<Segment>],
     ) -> io::Result<usize> {
         let Some(_lease) = log.try_lease() else { return Ok(0) };
-        let (mut rows, mut held) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut held = Vec::new();
         for segment in segments {
             // No index may be rebuilt meanwhile.
             let Some(names) = segment.hold_names() else { break };
@@ -57,7 +58,8 @@ impl RemoteFiles {
         log: &LocalLog,
         segment: &Arc<Segment>,
     ) -> io::Result<Option<Vec<CatalogFile>>> {
-        let (mut rows, base) = (Vec::new(), segment.base());
+        let mut rows = Vec::new();
+        let base = segment.base();
         if segment.is_remote() {
             return Ok(Some(rows));
         }

@@ -55,7 +55,8 @@ impl RemoteFile {
 
     fn read_from_bucket(&self, buf: &mut [u8], start: u64, is_strict: bool) -> Result<(), RemoteError> {
         let reads = self.reads.as_ref().ok_or(RemoteError::NotLocal)?;
-        let (mut at, end) = (start, start + buf.len() as u64);
+        let mut at = start;
+        let end = start + buf.len() as u64;
         while at < end {
             reads
                 .outages

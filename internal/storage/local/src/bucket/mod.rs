@@ -108,7 +108,9 @@ impl RemoteFiles {
         let (cache, copies) = (cache(memory_bytes / 2), cache(memory_bytes / 4));
         let outages = Outages::new(source, clock.clone());
         let reads = Arc::new(RemoteReads { cache, clock, conditions, outages });
-        let (disk, mut outdated, mut bytes) = (Arc::new(RemoteDisk::new(local, root)), Vec::new(), 0);
+        let disk = Arc::new(RemoteDisk::new(local, root));
+        let mut outdated = Vec::new();
+        let mut bytes = 0;
         for row in catalog.files().filter(|row| row.as_ref().map_or(true, |row| row.is_remote)) {
             let row = row?;
             if row.name.log().is_none_or(|log| live.contains(&log)) && disk.local_len(row.name)?.is_none() {
@@ -118,7 +120,8 @@ impl RemoteFiles {
                 outdated.push(row);
             }
         }
-        let (reader_bytes, download_bytes) = (memory_bytes / 4, AtomicU64::new(bytes));
+        let reader_bytes = memory_bytes / 4;
+        let download_bytes = AtomicU64::new(bytes);
         let remote =
             Self { disk, catalog, reads, copies, reader_bytes, download_bytes, signal: Signal::default() };
         for log in remote.disk.folders().into_iter().flatten() {

@@ -36,7 +36,8 @@ impl Outages {
     }
 
     pub(super) fn check(&self, file: FileId, at: u64) -> Result<(), RemoteError> {
-        let (now, mut present) = (self.clock.monotonic(), self.present.lock());
+        let now = self.clock.monotonic();
+        let mut present = self.present.lock();
         present.retain(|it| now < it.earliest_end || !(it.has_ended)());
         let applies =
             |it: &&Outage| it.place.as_ref().is_none_or(|(id, range)| *id == file && range.contains(&at));
@@ -45,7 +46,8 @@ impl Outages {
 
     /// The fault may be in this piece or in the whole bucket, so each gets a probe.
     pub(super) fn add(&self, file: FileId, piece: &Piece, error: &RemoteError, began: Duration) {
-        let (now, mut present) = (self.clock.monotonic(), self.present.lock());
+        let now = self.clock.monotonic();
+        let mut present = self.present.lock();
         let earliest_end = if now - began >= SLOW_FAILURE { now + (now - began) } else { now };
         for place in [None, Some((file, piece.position..piece.position + piece.len))] {
             if (place.is_none() || present.len() < PROBES_MAX) && present.iter().all(|it| it.place != place) {

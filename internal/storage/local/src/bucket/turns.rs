@@ -52,7 +52,8 @@ impl Turn {
                 counts.running_max = (counts.running as f64 * QUICK_ANSWER.div_duration_f64(time)) as usize
             }
             Some(error @ RemoteError::Unavailable(_)) if time >= QUICK_ANSWER => {
-                (counts.running_max, counts.last_failure) = (0, Some(error.clone()));
+                counts.running_max = 0;
+                counts.last_failure = Some(error.clone());
                 counts.slow_failures += 1;
             }
             Some(_) => {}

@@ -50,7 +50,8 @@ impl BackupHold {
         if !self.may_hold() {
             self.sealed = None;
         }
-        let (pressure, held) = (ring.pressure(), self.ring_files.iter().map(|file| file.header.file_len));
+        let pressure = ring.pressure();
+        let held = self.ring_files.iter().map(|file| file.header.file_len);
         if self.sealed.is_none() || held.sum::<u64>() + pressure.live_bytes > pressure.max_bytes / 2 {
             self.ring_files.clear();
         }

@@ -30,7 +30,8 @@ pub(crate) struct MemoryTrimmer {
 impl MemoryTrimmer {
     /// Expires producers that were silent for longer than `producer_max_age_ms`.
     pub(crate) fn new(arena: Arena, inbox: Arc<WalInbox>, producer_max_age_ms: Arc<AtomicI64>) -> Self {
-        let (last_expiry, last_busy) = (Duration::ZERO, Duration::ZERO);
+        let last_expiry = Duration::ZERO;
+        let last_busy = Duration::ZERO;
         Self { arena, inbox, producer_max_age_ms, last_expiry, last_busy }
     }
 

@@ -189,7 +189,8 @@ impl Checkpointer {
 
     /// Arranges a checkpoint if sealed files may have become free.
     fn release_sealed_files(&mut self, pressure: &Pressure, now: Duration) -> io::Result<()> {
-        let (sealed, sequence) = (&self.files.sealed, self.first_needed());
+        let sealed = &self.files.sealed;
+        let sequence = self.first_needed();
         if !sealed.is_release_due.load(Ordering::Acquire) || sealed.list().is_empty() {
             return Ok(());
         }
@@ -257,7 +258,8 @@ impl Checkpointer {
         let was_release_due = self.files.sealed.is_release_due.swap(false, Ordering::AcqRel);
         let permission = self.is_full_with_sealed_files().then_some(IoPermission::UseSortingReserve);
         // Syncing many files takes long, so a helper prepares WAL files and runs the timers meanwhile.
-        let (ring, is_done) = (&self.ring, AtomicBool::new(false));
+        let ring = &self.ring;
+        let is_done = AtomicBool::new(false);
         // If space is short, the sorter waits until this checkpoint has released sealed files.
         let headroom = || if self.files.sealed.space.is_urgent() { 0 } else { ring.headroom() };
         let written = thread::scope(|scope| {
@@ -330,7 +332,8 @@ mod tests {
             disk.create_dir(&root.join(dir)).unwrap();
         }
         let files = Arc::new(SegmentFiles::new(disk.clone(), root.join("logs"), NonZeroUsize::MIN));
-        let (inbox, queues) = (Arc::new(WalInbox::default()), Arc::new(WorkQueues::default()));
+        let inbox = Arc::new(WalInbox::default());
+        let queues = Arc::new(WorkQueues::default());
         let ring = Ring::new(
             disk.clone(),
             root.join("wal"),
@@ -438,7 +441,8 @@ mod tests {
     fn retention_goes_on_while_a_checkpoint_finds_the_disk_full() {
         let disk = SimDisk::recording(Path::new(ROOT));
         let failing = FailingDisk::new(Arc::new(disk), Failure::Full(u64::MAX), u64::MAX);
-        let (checkpoints, retention) = (Duration::from_secs(1), Duration::from_secs(300));
+        let checkpoints = Duration::from_secs(1);
+        let retention = Duration::from_secs(300);
         let mut checkpointer = checkpointer(Arc::new(failing.clone()), checkpoints, retention);
         checkpointer.schedule.request(0);
         failing.fail_from_now();

@@ -14,7 +14,8 @@ impl CheckpointWriter {
         if !self.queues.flush.needs_sealing(self.checkpoints.current().replay_from) {
             return Ok(());
         }
-        let (mut logs, mut files) = (self.logs.all(), BTreeMap::new());
+        let mut logs = self.logs.all();
+        let mut files = BTreeMap::new();
         logs.retain(|log| !log.is_deleted() && log.view(|view| view.count_before(sequence) > 0));
         logs.sort_by_key(|log| log.id());
         for log in &logs {

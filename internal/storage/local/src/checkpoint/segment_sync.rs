@@ -149,7 +149,8 @@ mod tests {
         let disk = SimDisk::recording(Path::new(ROOT));
         let failing = FailingDisk::new(Arc::new(disk), Failure::UnsyncedAsFull, u64::MAX);
         let files = files_on(Arc::new(failing.clone()));
-        let (log, base) = (LogId(1), Offset(0));
+        let log = LogId(1);
+        let base = Offset(0);
         files.create(log, base).unwrap();
         let dirty = Dirty { segments: HashSet::from([(log, base)]), ..Dirty::default() };
         dirty.sync(&files, &|| 0).unwrap();

@@ -123,7 +123,8 @@ impl CheckpointWriter {
     /// thread can write in between. The batches it writes meanwhile lie after `state_end`, so replay finds
     /// them.
     fn add_producers(&self, logs: &mut [(LogId, LogCheckpoint)]) -> io::Result<()> {
-        let (mut done, mut after) = (0, None);
+        let mut done = 0;
+        let mut after = None;
         while done < logs.len() {
             let wanted = logs[done..].iter().take(SLICE).map(|(id, _)| *id).collect();
             let states = self.inbox.states(wanted, after);
@@ -138,7 +139,8 @@ impl CheckpointWriter {
                 after = state.producers.last().map(|last| last.producer_id);
                 log.producers.extend(state.producers);
                 if state.complete {
-                    (done, after) = (done + 1, None);
+                    done += 1;
+                    after = None;
                 }
             }
         }

@@ -68,7 +68,8 @@ impl ActiveFile {
     pub(super) fn sync(&mut self) -> io::Result<()> {
         if let Some(file) = self.buffered.as_ref().filter(|_| !self.is_synced) {
             file.sync()?;
-            (self.sent, self.is_synced) = (self.position, true);
+            self.sent = self.position;
+            self.is_synced = true;
         }
         Ok(())
     }

@@ -159,7 +159,8 @@ impl AppendQueue {
         batch: Produced,
         ticket: TicketSender,
     ) -> Result<Arrivals, AppendError> {
-        let (batch_len, has_view_batch) = (batch.bytes.len(), batch.order_view.is_some());
+        let batch_len = batch.bytes.len();
+        let has_view_batch = batch.order_view.is_some();
         let skip = if batch_len >= OWN_CHUNK_BYTES { log.expected_position() as usize % BLOCK } else { 0 };
         let len = skip + if has_view_batch { 2 * batch_len } else { batch_len };
         let mut buffer = self.buffer.lock();
@@ -174,7 +175,8 @@ impl AppendQueue {
             buffer.open = Some(arena.piece(len));
             buffer.used = 0;
         }
-        let (start, at) = (buffer.used, buffer.used + skip);
+        let start = buffer.used;
+        let at = buffer.used + skip;
         let mut header = batch.header;
         let Some(open) = buffer.open.as_mut() else { return Ok(buffer.group) };
         open.as_mut_slice()[start..at].fill(0);
@@ -186,12 +188,15 @@ impl AppendQueue {
             batch.stamp.apply(&mut copied);
             header = *copied.header();
         }
-        let (appender, stamp) = (self.number, batch.stamp);
+        let appender = self.number;
+        let stamp = batch.stamp;
         let view_batch = batch.order_view.map(|view| {
             view_bytes.copy_from_slice(place);
             let mut view_batch = BatchMut::parse(view_bytes).expect("the batch was checked");
             view_batch.remove_sequence();
-            let (log, at, header) = (view.downcast(), at + batch_len, *view_batch.header());
+            let log = view.downcast();
+            let at = at + batch_len;
+            let header = *view_batch.header();
             Append { appender, log, at, header, stamp, ticket: None, has_view_batch: false }
         });
         if batch_len >= BLOCK {

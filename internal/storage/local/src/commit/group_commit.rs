@@ -108,7 +108,8 @@ impl Commit {
         head.fill(0);
         let chunks = if is_packed { &[] } else { &self.chunks[..] };
 
-        let (mut len, mut chunk_starts) = (head.len(), Vec::with_capacity(chunks.len()));
+        let mut len = head.len();
+        let mut chunk_starts = Vec::with_capacity(chunks.len());
         for (bytes, _) in chunks {
             chunk_starts.push(len);
             len += bytes.len();
@@ -260,7 +261,8 @@ fn place(
             |append, placed| Placement { chunk: index, append, placed, position: 0, bypassed: None };
         let mut appends = mem::take(&mut chunk.appends).into_iter();
         while let Some(mut append) = appends.next() {
-            let (view_batch, end) = (if append.has_view_batch { appends.next() } else { None }, ends.next());
+            let view_batch = if append.has_view_batch { appends.next() } else { None };
+            let end = ends.next();
             if append.log.is_deleted()
                 || view_batch.as_ref().is_some_and(|view_batch| view_batch.log.is_deleted())
             {

@@ -148,7 +148,8 @@ impl WalInbox {
     /// [`states`](Self::states).
     pub(super) fn close(&self, left: Option<Sequencer>) {
         let mut controls = self.controls.lock();
-        (controls.closed, controls.left) = (true, left);
+        controls.closed = true;
+        controls.left = left;
         let unanswered = std::mem::take(&mut controls.waiting);
         drop((controls, unanswered));
     }

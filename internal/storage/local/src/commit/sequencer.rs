@@ -155,7 +155,8 @@ impl Sequencer {
     /// producers begin after `after`. Returns at least one state, and only the last one may be incomplete.
     pub(crate) fn states(&self, logs: &[LogId], after: Option<ProducerId>) -> Vec<ProducerStates> {
         let mut states: Vec<ProducerStates> = Vec::new();
-        let (mut left, mut after) = (SLICE, after);
+        let mut left = SLICE;
+        let mut after = after;
         for &log in logs {
             let producers = self.producers.entries(log, after.take(), left);
             let complete = producers.len() < left;

@@ -43,7 +43,8 @@ mod tests {
     #[test]
     fn only_repeated_slow_commits_raise_the_condition() {
         let clock = Arc::new(ManualClock::at(0));
-        let (conditions, mut slow) = (Conditions::new(clock.clone()), SlowCommits::default());
+        let conditions = Conditions::new(clock.clone());
+        let mut slow = SlowCommits::default();
         let commits = [(0, 3), (61, 3), (0, 1), (0, 3), (0, 3), (59, 0), (2, 0)];
         let cases = commits.map(|(pause_seconds, commit_seconds)| {
             clock.advance(Duration::from_secs(pause_seconds));

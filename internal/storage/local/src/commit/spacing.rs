@@ -69,7 +69,8 @@ impl Spacing {
             self.silence = (self.silence + time).saturating_sub(INTERVAL * arrived.groups as u32);
         }
         if self.silence >= SILENCE_MAX {
-            (self.silence, self.unspaced_left) = (Duration::ZERO, UNSPACED_COMMITS);
+            self.silence = Duration::ZERO;
+            self.unspaced_left = UNSPACED_COMMITS;
         }
         self.due = self.due.clamp(began.saturating_sub(INTERVAL * BURST), began) + INTERVAL;
         self.expected += arrived.batches;
@@ -93,14 +94,17 @@ mod tests {
 
     fn requests(count: usize) -> Arrivals {
         let mut all = Arrivals::default();
-        (all.groups, all.batches) = (count, count);
+        all.groups = count;
+        all.batches = count;
         all
     }
 
     /// Simulates 100 ms in which batches arrive at these microseconds. With a `round_trip`, each answer causes another batch.
     /// Returns the numbers of commits and of their batches, and the longest wait for a commit.
     fn simulate(mut arrivals: Vec<u64>, round_trip: Option<u64>) -> (usize, usize, u64) {
-        let (mut spacing, mut now, mut seen) = (Spacing::default(), 0, (0, 0, 0));
+        let mut spacing = Spacing::default();
+        let mut now = 0;
+        let mut seen = (0, 0, 0);
         let until = |arrivals: &[u64], now| {
             let mut all = Arrivals::default();
             for group in arrivals.chunk_by(u64::eq).take_while(|group| group[0] <= now) {
@@ -110,7 +114,8 @@ mod tests {
             all
         };
         while now < 100_000 {
-            let (taken, began) = (until(&arrivals, now), Duration::from_micros(now));
+            let taken = until(&arrivals, now);
+            let began = Duration::from_micros(now);
             let waiting = taken.batches;
             if !taken.end_pause(spacing.pause(began).map_or(1, |pause| pause.batches)) {
                 now += 10;
@@ -167,9 +172,11 @@ mod tests {
     #[test]
     fn pauses_end_only_if_nothing_arrives_after_they_have_run_out() {
         for (arrivals_in_100_writes, expected) in [(0, 50..70), (10, 80..140), (50, 1999..2001)] {
-            let (mut spacing, mut pauses) = (Spacing::default(), 0);
+            let mut spacing = Spacing::default();
+            let mut pauses = 0;
             for commit in 0..2000_usize {
-                let (began, batches) = (INTERVAL * commit as u32, 6 - commit % 2 * 2);
+                let began = INTERVAL * commit as u32;
+                let batches = 6 - commit % 2 * 2;
                 let ended = began + Duration::from_micros(WRITE_US);
                 let has_arrival = (commit / 2 * arrivals_in_100_writes) % 100 < arrivals_in_100_writes;
                 spacing.taken(requests(batches));

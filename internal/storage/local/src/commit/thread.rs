@@ -16,7 +16,8 @@ use crate::wal::NoSpace;
 
 /// Runs until it is told to stop, or until a write fails.
 pub(crate) fn run_wal_thread(mut writer: WalWriter) {
-    let (inbox, mut log_starts) = (writer.inbox.clone(), Vec::new());
+    let inbox = writer.inbox.clone();
+    let mut log_starts = Vec::new();
     let why = match work(&mut writer, &mut log_starts) {
         Ok(()) => AppendError::Failed("the store was shut down".into()),
         Err(error) => {

@@ -86,7 +86,9 @@ impl WalWriter {
 
     /// How many chunks of the backlog go into the next commit, and the most bytes that its record takes with these log starts.
     pub(super) fn commit_len(&self, log_starts: usize) -> (usize, usize) {
-        let (mut entries, mut bytes, mut len) = (log_starts, 0, record_len(log_starts, 0));
+        let mut entries = log_starts;
+        let mut bytes = 0;
+        let mut len = record_len(log_starts, 0);
         for (count, chunk) in self.backlog.iter().enumerate() {
             entries += chunk.appends.len();
             bytes += chunk.piece.len();
@@ -125,14 +127,16 @@ impl WalWriter {
     /// Orders these log starts and the first `count` chunks of the backlog, writes their record, which must fit, and answers them.
     /// After `Err`, the store must stop.
     pub(super) fn commit(&mut self, count: usize, log_starts: Vec<NewLogStart>) -> io::Result<()> {
-        let (now, append_queues) = (self.time.wall(), self.inbox.append_queues());
+        let now = self.time.wall();
+        let append_queues = self.inbox.append_queues();
         let Some(mut commit) =
             Commit::new(&mut self.sequencer, now, append_queues, &mut self.backlog, count, log_starts)
         else {
             return Ok(());
         };
         let active = self.active.as_mut().expect("a commit begins only when it fits into a file");
-        let (file, must_sync) = (active.file.clone(), commit.must_sync());
+        let file = active.file.clone();
+        let must_sync = commit.must_sync();
         let record = commit.encode(&file.header, self.next_lsn, &mut self.head);
         let running = self.scheduler.begin_commit(record.iter().map(|part| part.len()).sum());
         let began = self.time.monotonic();

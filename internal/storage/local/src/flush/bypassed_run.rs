@@ -42,7 +42,8 @@ impl RunWriter {
 
     /// Syncs all that a start needs to find the records of a log. That excludes the indexes of its `active` segment.
     fn sync(&self, log: &LocalLog, active: Offset) -> io::Result<()> {
-        let (files, id) = (&self.files, log.id());
+        let files = &self.files;
+        let id = log.id();
         let (synced, closed) = log.view(|view| {
             let closed = view.segments.iter().rev().skip(1).map(|segment| segment.base());
             (

@@ -73,14 +73,16 @@ impl<'a> Gathered<'a> {
     fn write(&mut self, file: &dyn DiskFile, at: u64) -> io::Result<()> {
         let padded_end = self.copied.next_multiple_of(BLOCK);
         self.buffer[self.copied..padded_end].fill(0);
-        let (mut slices, mut from) = (Vec::new(), 0);
+        let mut slices = Vec::new();
+        let mut from = 0;
         for (to, blocks) in self.in_place.drain(..).chain([(padded_end, &[][..])]) {
             slices.extend(
                 [&self.buffer[from..to], blocks].into_iter().filter(|it| !it.is_empty()).map(IoSlice::new),
             );
             from = to;
         }
-        (self.copied, self.len) = (0, 0);
+        self.copied = 0;
+        self.len = 0;
         file.write_all_at(&slices, at)
     }
 }
@@ -96,11 +98,13 @@ mod tests {
     fn runs_of_any_length_reach_their_files_in_whole_blocks() {
         let dir = tempfile::tempdir().unwrap();
         let disk = RealDisk::probe(dir.path()).unwrap();
-        let (mut writer, random) = (DirectWriter::default(), SeededRandom::new(1));
+        let mut writer = DirectWriter::default();
+        let random = SeededRandom::new(1);
         // The third run ends with the buffer, and the fifth needs several.
         let lens = [1, BLOCK, WRITE_BYTES, BLOCK + 1, 2 * WRITE_BYTES + 7, 16_000];
         for len in lens {
-            let (path, bytes) = (dir.path().join(len.to_string()), random.next_16().repeat(len / 13 + 1));
+            let path = dir.path().join(len.to_string());
+            let bytes = random.next_16().repeat(len / 13 + 1);
             let bytes = Vec::from_iter(bytes.into_iter().zip((0..251).cycle()).map(|(a, b)| a ^ b).take(len));
             let file = disk.open(&path, Access::CreateNew, FileKind::Direct).unwrap();
             let last = writer.write(file.as_ref(), BLOCK as u64, bytes.chunks(5000)).unwrap();
@@ -113,15 +117,17 @@ mod tests {
     #[test]
     fn aligned_parts_are_written_without_a_copy() {
         let dir = tempfile::tempdir().unwrap();
-        let (disk, path) = (RealDisk::probe(dir.path()).unwrap(), dir.path().join("file"));
+        let disk = RealDisk::probe(dir.path()).unwrap();
+        let path = dir.path().join("file");
         let mut memory = AlignedBuffer::new(3 * WRITE_BYTES);
         memory.iter_mut().zip((1..=251).cycle()).for_each(|(byte, value)| *byte = value);
         // Only the third part lies elsewhere in its block than it will in the file.
         let parts =
             [&memory[..100], &memory[100..2_000_000], &memory[7..5007], &memory[2_005_000..2_300_000]];
-        let (mut writer, file) =
-            (DirectWriter::default(), disk.open(&path, Access::CreateNew, FileKind::Direct).unwrap());
-        let (mut bytes, last) = (parts.concat(), writer.write(file.as_ref(), 0, parts.into_iter()).unwrap());
+        let mut writer = DirectWriter::default();
+        let file = disk.open(&path, Access::CreateNew, FileKind::Direct).unwrap();
+        let mut bytes = parts.concat();
+        let last = writer.write(file.as_ref(), 0, parts.into_iter()).unwrap();
         assert_eq!(last, &bytes[bytes.len() / BLOCK * BLOCK..]);
         bytes.resize(bytes.len().next_multiple_of(BLOCK), 0);
         assert!(std::fs::read(path).unwrap() == bytes);

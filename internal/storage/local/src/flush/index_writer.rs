@@ -24,7 +24,8 @@ pub(crate) fn append_index(
     batches: &[UnflushedBatch<'_>],
 ) -> io::Result<ActiveSegment> {
     let mut reached = *active;
-    let (mut offsets, mut times) = (Vec::new(), Vec::new());
+    let mut offsets = Vec::new();
+    let mut times = Vec::new();
     for batch in batches {
         add_batch(&mut reached, settings, &batch.into(), &mut offsets, &mut times);
     }
@@ -48,7 +49,8 @@ pub(crate) fn finish_time_index(
     log: LogId,
     active: &mut ActiveSegment,
 ) -> io::Result<()> {
-    let (at, mut times) = (active.time_index_len, Vec::new());
+    let at = active.time_index_len;
+    let mut times = Vec::new();
     add_time_entry(active, &mut times);
     if times.is_empty() {
         return Ok(());

@@ -181,7 +181,10 @@ impl Flusher {
 
     /// Flushes the logs that are due.
     fn flush(&mut self, unflushed: &mut Unflushed, before: u64) -> io::Result<()> {
-        let (mut entries, mut due, mut postponed, mut others) = (0, Vec::new(), Vec::new(), Vec::new());
+        let mut entries = 0;
+        let mut due = Vec::new();
+        let mut postponed = Vec::new();
+        let mut others = Vec::new();
         let mut needs_sealing = false;
         for log in unflushed.values() {
             let (bytes, oldest, waiting, is_postponed) =
@@ -217,8 +220,9 @@ impl Flusher {
 
     /// A function that returns how many bytes producers can write before they come close to waiting for memory, or for a WAL file.
     fn headroom(&self, entries: usize) -> impl Fn() -> u64 + use<> {
-        let (arena, ring, is_sorter_awaited) =
-            (self.arena.clone(), self.ring.clone(), self.sorter.is_awaited());
+        let arena = self.arena.clone();
+        let ring = self.ring.clone();
+        let is_sorter_awaited = self.sorter.is_awaited();
         move || {
             let in_arena = (arena.limit() / 4 * 3).saturating_sub(arena.held() + entries * TAIL_ENTRY_COST);
             if is_sorter_awaited { 0 } else { ring.headroom().min(in_arena as u64) }
@@ -244,7 +248,8 @@ impl Flusher {
         if logs.is_empty() {
             return;
         }
-        let (limit, entry_bytes) = (self.arena.limit(), entries * TAIL_ENTRY_COST);
+        let limit = self.arena.limit();
+        let entry_bytes = entries * TAIL_ENTRY_COST;
         // The entries of the tails stay until their files are sealed. If that takes too long, producers must wait.
         if entry_bytes > limit / 16 && self.ring.pressure().live_files > 1 {
             self.queues.checkpoint.want();
@@ -485,7 +490,8 @@ mod tests {
         let root = Path::new("/logs");
         for fatal in [Failure::Broken, Failure::Panic] {
             for (first, second) in [(Failure::Full(1), fatal), (fatal, Failure::Full(1))] {
-                let (mut writers, mut due) = (Vec::new(), Vec::new());
+                let mut writers = Vec::new();
+                let mut due = Vec::new();
                 for (id, failure) in [(2, first), (1, second)] {
                     let disk = SimDisk::recording(root);
                     let (log, mut writer) = log_with_a_batch(&disk, root, LogId(id));

@@ -140,8 +140,8 @@ mod tests {
 
     #[test]
     fn a_load_that_has_used_up_wal_max_is_not_postponed_again() {
-        let (policy, mut before) =
-            (Policy { file_len: 10, max_bytes: 100, ..Policy::default() }, Load::default());
+        let policy = Policy { file_len: 10, max_bytes: 100, ..Policy::default() };
+        let mut before = Load::default();
         let reached = [(9, true), (10, true), (5, false), (0, true), (0, false), (1, true)].map(
             |(files, is_saturated)| {
                 before.has_reached_max =

@@ -42,7 +42,8 @@ impl RunWriter {
         self.writer.files = Arc::new(self.files.permit(Some(IoPermission::UseSortingReserve)));
         let ordinary = mem::replace(&mut self.files, self.writer.files.clone());
         let done = work(self);
-        (self.files, self.writer.files) = (ordinary.clone(), ordinary);
+        self.files = ordinary.clone();
+        self.writer.files = ordinary;
         done
     }
 
@@ -113,7 +114,8 @@ impl RunWriter {
         // A short remainder would cost an operation of its own. A write also repeats up to a block.
         let is_split = is_paced && waiting > (piece + piece / 2) as u64;
         let max_bytes = if is_split { run_bytes.min(piece - BLOCK) } else { run_bytes };
-        let (files, queues) = (&*self.files, &*self.queues);
+        let files = &*self.files;
+        let queues = &*self.queues;
         let run = RunSource { writing: &writing, files, queues, log, max_bytes, max_batches: RUN_BATCHES }
             .read(before_file)?;
         let appended_at = log.view(|view| view.unsorted.map_or(view.appended_at, |it| it.time));

@@ -123,8 +123,10 @@ impl Sorter {
     /// `None` while another thread holds `sealing`. The records of new files would count as dead.
     fn measure(&mut self, logs: &Unflushed) -> Option<Load> {
         let sealed = &self.files.sealed;
-        let (_sealing, list) = (sealed.sealing.try_lock()?, sealed.list());
-        let (mut load, mut needed) = (Load::default(), (u64::MAX, 0));
+        let _sealing = sealed.sealing.try_lock()?;
+        let list = sealed.list();
+        let mut load = Load::default();
+        let mut needed = (u64::MAX, 0);
         for log in logs.values().take_while(|_| !list.is_empty()) {
             if let (Some(unsorted), aborted) =
                 log.view(|view| (view.unsorted, view.transactions.unindexed.len()))
@@ -139,7 +141,8 @@ impl Sorter {
         if (needed, unneeded) != (self.needed, self.unneeded) && !list.is_empty() {
             sealed.is_release_due.store(true, Ordering::Release);
         }
-        (self.needed, self.unneeded) = (needed, unneeded);
+        self.needed = needed;
+        self.unneeded = unneeded;
         load.files = files_from(&list, needed.0)
             .iter()
             .map(|file| file.len)
@@ -262,7 +265,8 @@ impl Sorter {
     fn next_window(&self, logs: &Unflushed, writer: &RunWriter) -> Window {
         // Segments need the settings of their topic, which come a moment after the start.
         let known = logs.values().filter(|log| log.has_settings());
-        let (failures, now) = (&writer.queues.flush.read_failures, self.files.sealed.now());
+        let failures = &writer.queues.flush.read_failures;
+        let now = self.files.sealed.now();
         let known = known.filter(|log| !failures.is_paused(log.id(), log.view(|view| view.flushed_end), now));
         let postponed = Vec::from_iter(
             known.filter_map(|log| log.view(|view| view.is_postponed().then_some((log, view.unsorted)))),
@@ -294,8 +298,8 @@ impl Sorter {
     fn load_piece(&mut self, urgency: Urgency) -> bool {
         let Window { to_load, loaded, .. } = &mut self.window;
         let Some(file) = to_load.last() else { return false };
-        let (SegmentFiles { scheduler, sealed, .. }, end) =
-            (self.files.as_ref(), file.len.min(*loaded + PIECE as u64));
+        let SegmentFiles { scheduler, sealed, .. } = self.files.as_ref();
+        let end = file.len.min(*loaded + PIECE as u64);
         let read = sealed
             .wal_file(file.sequence)
             .and_then(|wal| load(scheduler, urgency, wal.file.as_ref(), &mut iter::once(*loaded..end)));
@@ -353,7 +357,8 @@ mod tests {
 
     fn sorter() -> Sorter {
         let root = Path::new("/data");
-        let (disk, random) = (Arc::new(SimDisk::recording(root)), Arc::new(SeededRandom::new(1)));
+        let disk = Arc::new(SimDisk::recording(root));
+        let random = Arc::new(SeededRandom::new(1));
         let files = SegmentFiles::new(disk.clone(), root.join("logs"), NonZeroUsize::MIN);
         let lengths = RingLengths { file_len: FILE_LEN, max_bytes: 0 };
         let ring =
@@ -371,7 +376,8 @@ mod tests {
 
     #[test]
     fn files_that_are_sealed_and_sorted_between_two_measurements_are_released() {
-        let (mut sorter, lists) = (sorter(), [&[][..], &[1], &[1], &[2], &[]]);
+        let mut sorter = sorter();
+        let lists = [&[][..], &[1], &[1], &[2], &[]];
         assert_eq!(lists.map(|list| requests_release(&mut sorter, list)), [false, true, false, true, false]);
     }
 

@@ -140,7 +140,8 @@ impl RunSource<'_> {
         base: Offset,
         error: io::Error,
     ) -> io::Result<Option<BatchToFlush>> {
-        let (log, is_loss) = (self.log.id(), error.kind() == ErrorKind::InvalidData);
+        let log = self.log.id();
+        let is_loss = error.kind() == ErrorKind::InvalidData;
         let is_lost = self.fail(base, &Unreadable { file: "wal".into(), error, is_loss });
         let Some(Ok(listed)) = is_lost.then(|| self.files.sealed.next_listed(log, unsorted, base)) else {
             return Ok(None);

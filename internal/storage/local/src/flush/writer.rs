@@ -91,7 +91,8 @@ impl SegmentWriter {
             self.write_direct(&run, padding.get_or_insert_default())?;
         } else {
             if let Some(padding) = padding {
-                (padding.start, padding.last_block) = (run.end, None);
+                padding.start = run.end;
+                padding.last_block = None;
             }
             // Short runs are left to the next sync, which writes several of them at once.
             let writes_back = bytes >= WRITEBACK_BYTES.min(self.direct_min / 2).min(direct_min);
@@ -128,7 +129,8 @@ impl SegmentWriter {
     /// Writes a run past the page cache.
     fn write_direct(&mut self, run: &Run<'_>, padding: &mut Padding) -> io::Result<()> {
         let known = padding.last_block.take().filter(|_| padding.start == run.active.len);
-        (padding.start, padding.is_in_use) = (run.end, true);
+        padding.start = run.end;
+        padding.is_in_use = true;
         let at = run.active.len / BLOCK as u64 * BLOCK as u64;
         let last_block = match known {
             Some(known) => known,

@@ -160,7 +160,8 @@ mod tests {
 
     #[test]
     fn the_list_is_bounded_and_covers_all_damage_of_a_file() {
-        let (known, file) = (KnownDamage::default(), DamagedFile::Segment(Offset::ZERO, Part::Log));
+        let known = KnownDamage::default();
+        let file = DamagedFile::Segment(Offset::ZERO, Part::Log);
         for from in [0, 0, 1].into_iter().chain((10..=200).step_by(10)) {
             known.found(LogId(1), file, Offset(from)..Offset(from + 1), "a wrong CRC");
         }

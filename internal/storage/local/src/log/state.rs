@@ -121,7 +121,8 @@ impl LogState {
         self.change("postpone", |view| {
             let first = view.tail.partition_point(|entry| entry.next <= view.postponed_end);
             for entry in view.tail.range_mut(first..).take_while(|entry| is_old(entry)) {
-                (entry.bytes, view.postponed_end) = (None, entry.next);
+                entry.bytes = None;
+                view.postponed_end = entry.next;
             }
         });
     }
@@ -131,7 +132,8 @@ impl LogState {
         self.change("seal", |view| {
             let sealed = view.take_from_tail(view.count_before(sequence));
             for entry in &sealed {
-                let (file, time) = (entry.wal.header.sequence, view.time_of(entry));
+                let file = entry.wal.header.sequence;
+                let time = view.time_of(entry);
                 view.unsorted =
                     Some(Unsorted::with_batch(view.unsorted, entry.next, entry.len.into(), file, time));
             }
@@ -175,7 +177,8 @@ impl LogState {
             let is_allowed = removable <= view.log_start && start <= removable.max(view.flushed_end);
             assert!(is_allowed, "only deleted records are dropped");
             if !view.is_deleted {
-                (view.flushed_end, view.unsorted) = (start, rest);
+                view.flushed_end = start;
+                view.unsorted = rest;
             }
             let count = view.tail.partition_point(|entry| view.unsorted.is_none() && entry.next <= removable);
             let dropped = view.advance_flushed_end(count);
@@ -259,7 +262,8 @@ impl LogState {
             unindexed.drain(..unindexed.partition_point(|it| it.last < view.log_start));
             let marker = unindexed.first()?.last;
             let Some(Location::Segment(at)) = view.location(marker) else { return None };
-            let (base, end) = (view.segments[at].base(), view.segment_end(at));
+            let base = view.segments[at].base();
+            let end = view.segment_end(at);
             let aborted =
                 view.transactions.unindexed.iter().take_while(|it| it.last < end).copied().collect();
             Some((view.transactions.index(base).copied().unwrap_or(TxnIndex::empty(base)), aborted))
@@ -292,7 +296,8 @@ impl LogState {
 impl LogView {
     pub(crate) fn push(&mut self, entry: TailEntry, now: TimestampMs) {
         assert_eq!(entry.base, self.high_watermark, "a batch begins at the high watermark");
-        (self.high_watermark, self.appended_at) = (entry.next, now);
+        self.high_watermark = entry.next;
+        self.appended_at = now;
         self.epochs.note(entry.epoch, entry.base);
         self.tail_bytes += entry.len as usize;
         self.tail.push_back(entry);
@@ -300,12 +305,15 @@ impl LogView {
 
     pub(crate) fn push_bypassed(&mut self, base: Offset, next: Offset, epoch: LeaderEpoch, now: TimestampMs) {
         assert_eq!([self.flushed_end, self.high_watermark], [base; 2], "a run follows the segments directly");
-        (self.high_watermark, self.flushed_end, self.appended_at) = (next, next, now);
+        self.high_watermark = next;
+        self.flushed_end = next;
+        self.appended_at = now;
         self.epochs.note(epoch, base);
     }
 
     pub(crate) fn drop_unflushed(&mut self) -> Vec<TailEntry> {
-        (self.flushed_end, self.unsorted) = (self.high_watermark, None);
+        self.flushed_end = self.high_watermark;
+        self.unsorted = None;
         self.take_from_tail(self.tail.len())
     }
 
@@ -329,7 +337,8 @@ impl LogView {
         assert!(self.flushed_end < end && end <= unsorted.end, "sorting takes the first unsorted batches");
         // These lengths come from two files, the checkpoint and a directory. If they disagree, only the log's size is wrong.
         let rest = Unsorted { bytes: unsorted.bytes.saturating_sub(bytes), ..unsorted };
-        (self.flushed_end, self.unsorted) = (end, Some(rest).filter(|it| it.end > end));
+        self.flushed_end = end;
+        self.unsorted = Some(rest).filter(|it| it.end > end);
     }
 
     /// Takes the first batches of the tail, which are in a segment or deleted.

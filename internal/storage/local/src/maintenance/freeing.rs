@@ -121,7 +121,8 @@ mod tests {
     #[test]
     fn files_are_cut_at_multiples_of_a_piece_and_are_gone() {
         let dir = tempfile::tempdir().unwrap();
-        let ((first, watched), (second, _)) = (file(&dir, "first", 2 * PIECE + 7), file(&dir, "second", 10));
+        let (first, watched) = file(&dir, "first", 2 * PIECE + 7);
+        let (second, _) = file(&dir, "second", 10);
         let mut freeing = Freeing::default();
         assert!(!freeing.step(false));
         freeing.add(first);
@@ -167,7 +168,8 @@ mod tests {
         file.sync().unwrap();
         // Otherwise the broker does not use `sendfile`.
         if is_cached(file.as_ref(), PIECE..2 * PIECE) {
-            let ((sender, mut client), mut bytes) = (UnixStream::pair().unwrap(), [0; 8192]);
+            let (sender, mut client) = UnixStream::pair().unwrap();
+            let mut bytes = [0; 8192];
             rustix::fs::sendfile(&sender, &watched, Some(&mut (2 * PIECE - SHORT_PIECE)), bytes.len())
                 .unwrap();
             file.set_len(next_cut(file.as_ref(), 2 * PIECE, true)).unwrap();

@@ -96,7 +96,8 @@ impl Remover {
             None if is_idle => self.removals.wake.wait(&mut state),
             _ => {}
         }
-        let (hurry, stop) = (state.hurry, state.stop);
+        let hurry = state.hurry;
+        let stop = state.stop;
         // The queued segments can only be freed in the next round.
         state.hurry &= !state.segments.is_empty() || !state.sealed.is_empty();
         // Network threads need the lock to delete a log, and freeing space takes long.
@@ -241,8 +242,9 @@ mod tests {
                 .open(Path::new("/data/old"), Access::CreateNew, FileKind::Cached)
                 .unwrap();
             file.set_len(100).unwrap();
-            let (removals, open, _reader) =
-                (remover.removals.clone(), Arc::downgrade(&file), is_read.then(|| file.clone()));
+            let removals = remover.removals.clone();
+            let open = Arc::downgrade(&file);
+            let _reader = is_read.then(|| file.clone());
             removals.free([file].into_iter());
             let mut pauses = 0;
             let pause = || {
@@ -261,15 +263,13 @@ mod tests {
     fn a_slow_removal_does_not_block_a_writer_of_its_log() {
         let disk = SimDisk::recording(Path::new("/data"));
         let mut remover = remover_on(&disk);
-        let (id, readers) = (
-            LogId(1),
-            Arc::new(Readers::new(
-                remover.files.clone(),
-                Arc::new(ManualClock::at(0)),
-                Arc::default(),
-                Default::default(),
-            )),
-        );
+        let id = LogId(1);
+        let readers = Arc::new(Readers::new(
+            remover.files.clone(),
+            Arc::new(ManualClock::at(0)),
+            Arc::default(),
+            Default::default(),
+        ));
         let log = Arc::new(LocalLog::new(id, LogView::empty(Offset(0)), LogSettings::default(), readers));
         for dir in [remover.files.root(), &remover.files.dir(id)] {
             disk.create_dir(dir).unwrap();
@@ -301,9 +301,11 @@ mod tests {
     #[test]
     fn a_log_can_be_deleted_while_space_is_freed_in_a_hurry() {
         let mut remover = remover();
-        let (removals, was_free) = (remover.removals.clone(), Arc::new(AtomicBool::new(false)));
+        let removals = remover.removals.clone();
+        let was_free = Arc::new(AtomicBool::new(false));
         let closed = {
-            let (removals, was_free) = (removals.clone(), was_free.clone());
+            let removals = removals.clone();
+            let was_free = was_free.clone();
             move || was_free.store(removals.state.try_lock().is_some(), Ordering::SeqCst)
         };
         remover.freeing.add(Arc::new(ClosingFile(closed)));

@@ -34,7 +34,8 @@ impl RecoveringLog {
     pub fn from_checkpoint(log: &LogCheckpoint) -> Self {
         let mut view = LogView::empty(log.flushed_end);
         view.log_start = log.log_start;
-        (view.active, view.unsorted) = (log.active, log.unsorted);
+        view.active = log.active;
+        view.unsorted = log.unsorted;
         view.high_watermark = view.tail_start();
         view.checkpointed_segment = log.active.map(|active| active.base);
         view.transactions = log.transactions.clone();
@@ -177,7 +178,8 @@ impl RecoveringLog {
                 active.time_index_len = rebuilt.time_index_len;
                 active.since_index = rebuilt.since_index;
                 active.indexed_timestamp = rebuilt.indexed_timestamp;
-                let (log, segment) = (id.0, active.base.0);
+                let log = id.0;
+                let segment = active.base.0;
                 // No condition: nothing is lost, and a power cut causes this too.
                 tracing::warn!(log, segment, "an index was missing or cut; rebuilt it");
             }
@@ -244,7 +246,8 @@ fn closed_segment(files: &SegmentFiles, id: LogId, base: Offset) -> Result<Segme
         let path = files.path(id, base, Part::Log);
         return Err(RecoveryError::Segment { path, what: "it is missing".into() });
     };
-    let (index_len, times_len) = (len(Part::Index)?, len(Part::TimeIndex)?);
+    let index_len = len(Part::Index)?;
+    let times_len = len(Part::TimeIndex)?;
     let whole = |len: Option<u64>, entry: usize| len.is_some_and(|len| len.is_multiple_of(entry as u64));
     let segment = Segment::closed(id, base, log_len, index_len.unwrap_or(0), times_len.unwrap_or(0));
     let indexed = whole(index_len, OFFSET_ENTRY) && whole(times_len, TIME_ENTRY);

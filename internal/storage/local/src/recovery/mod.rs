@@ -121,7 +121,8 @@ fn recover_from(
     options: &Options,
     now: TimestampMs,
 ) -> Result<Recovered, RecoveryError> {
-    let (disk, checkpoint) = (files.disk(), checkpoints.current());
+    let disk = files.disk();
+    let checkpoint = checkpoints.current();
     let unknown = unknown_logs(files, checkpoint, known)?;
     let failure = |(path, error)| RecoveryError::Io { path, error };
     remote.map_or(Ok(()), |remote| remote.prepare_wal(files, &checkpoint.sealed)).map_err(failure)?;
@@ -133,7 +134,8 @@ fn recover_from(
         make_found_durable(files, &wal_dir, &checkpoints, &wal)?;
     }
     if let Some(last) = wal.live.last().filter(|_| wal.has_torn_end) {
-        let (file, at) = (path(&wal_dir, last.number), wal.last_record.end.max(BLOCK as u64));
+        let file = path(&wal_dir, last.number);
+        let at = wal.last_record.end.max(BLOCK as u64);
         // No condition: a crash during a write causes this, and that write was not acknowledged.
         tracing::warn!(
             file = %file.display(),
@@ -222,7 +224,8 @@ fn make_found_durable(
     wal: &Scan,
 ) -> Result<(), RecoveryError> {
     if let Some(last) = wal.live.last() {
-        let (file, end) = (last.file.as_ref(), wal.last_record.end.max(BLOCK as u64));
+        let file = last.file.as_ref();
+        let end = wal.last_record.end.max(BLOCK as u64);
         let written = if last.header.is_buffered && !checkpoints.current().clean {
             // Any record may have been in flight. Those after a gap must go, or they would follow the new ones.
             let rest = last.header.file_len.saturating_sub(end) / BLOCK as u64 * BLOCK as u64;
@@ -373,13 +376,15 @@ mod tests {
         }
         let mut checkpoints = Checkpoints::load(disk.clone(), at("checkpoint")).unwrap();
         for replay_from in [5, 6] {
-            let (changed, removed) = (Vec::new(), Vec::new());
+            let changed = Vec::new();
+            let removed = Vec::new();
             let increment = Increment { replay_from, changed, removed, ..Increment::default() };
             checkpoints.write(increment).unwrap();
         }
         let files = SegmentFiles::new(disk.clone(), at("logs"), NonZeroUsize::MIN);
         let recovered = || {
-            let (known, options) = (KnownLogs::default(), Options::default());
+            let known = KnownLogs::default();
+            let options = Options::default();
             recover(&files, None, at("wal"), at("checkpoint"), &known, &options, TimestampMs(0)).unwrap_err()
         };
         assert!(matches!(recovered(), RecoveryError::Wal(_)), "a file of the write-ahead log is missing");

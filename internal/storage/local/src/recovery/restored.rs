@@ -60,7 +60,8 @@ impl RestoredLogs {
             return Err(invalid("the checkpoint is cut off".into()));
         }
         checkpoint.replay_from = checkpoint.replay_from.max(1);
-        let (mut entries, mut pinned) = (Vec::new(), Vec::new());
+        let mut entries = Vec::new();
+        let mut pinned = Vec::new();
         for (id, log) in checkpoint.logs.iter_mut() {
             entries.extend(mem::take(&mut log.producers).into_iter().map(|producer| (*id, producer)));
             pinned.extend(log.transactions.open.iter().map(|open| (*id, open.producer.id)));
@@ -180,7 +181,9 @@ impl RestoredLogs {
         if log.epochs.last().is_none_or(|last| last.0 < epoch) {
             log.epochs = Epochs::from_entries(log.epochs.drain(..).chain([(epoch, base)])).entries().into();
         }
-        let (file, at, len) = (self.checkpoint.replay_from, self.bytes.len() as u32, batch.len() as u32);
+        let file = self.checkpoint.replay_from;
+        let at = self.bytes.len() as u32;
+        let len = batch.len() as u32;
         let time = if max_timestamp == TimestampMs::NONE { self.now } else { max_timestamp };
         log.unsorted = Some(Unsorted::with_batch(log.unsorted, next, len.into(), file, time));
         self.batches.push(SealedBatch { log: id, base, next, epoch, max_timestamp, file, at, len, crc });
@@ -193,11 +196,13 @@ impl RestoredLogs {
         if self.batches.is_empty() {
             return Ok(());
         }
-        let (sequence, number) = (self.checkpoint.replay_from, self.last_number.saturating_add(1));
+        let sequence = self.checkpoint.replay_from;
+        let number = self.last_number.saturating_add(1);
         let mut head = vec![0; BLOCK + RecordHeader::padded_len(self.batches.len())];
         self.batches.iter_mut().for_each(|batch| batch.at += head.len() as u32);
         self.bytes.resize(self.bytes.len().next_multiple_of(BLOCK), 0);
-        let (file_len, salt) = ((head.len() + self.bytes.len()) as u64, self.random.next_u64());
+        let file_len = (head.len() + self.bytes.len()) as u64;
+        let salt = self.random.next_u64();
         FileHeader { version: VERSION, sequence, salt, file_len, ..FileHeader::default() }
             .encode(&mut head[..BLOCK]);
         let entries = Vec::from_iter(self.batches.iter().map(entry_of));
@@ -215,7 +220,8 @@ impl RestoredLogs {
         file.start_writeback(0, file_len)?;
         self.bytes.clear();
         self.checkpoint.sealed.push(SealedFile { sequence, number, len: file_len, directory: sequence });
-        (self.checkpoint.replay_from, self.last_number) = (sequence.saturating_add(1), number);
+        self.checkpoint.replay_from = sequence.saturating_add(1);
+        self.last_number = number;
         Ok(())
     }
 }
@@ -223,7 +229,8 @@ impl RestoredLogs {
 /// The entry for a batch in the first record of its file.
 fn entry_of(batch: &SealedBatch) -> Entry {
     let &SealedBatch { log, base, next, epoch, at, len, crc, .. } = batch;
-    let (count, position) = ((next.0 - base.0) as u32, at - BLOCK as u32);
+    let count = (next.0 - base.0) as u32;
+    let position = at - BLOCK as u32;
     Entry::Append(AppendEntry { log, base_offset: base, count, epoch, position, len, crc, bypassed: None })
 }
 

@@ -192,7 +192,8 @@ mod tests {
 
     #[test]
     fn work_without_a_deadline_speeds_up_until_a_commit_stalls() {
-        let (mut budget, commits) = (Budget::default(), Commits::default());
+        let mut budget = Budget::default();
+        let commits = Commits::default();
         let mut next_second = || mib_in_a_second(&mut budget, PIECE, Urgency::NONE, &commits);
         assert_eq!([(); 4].map(|()| next_second()), [18, 23, 30, 38]);
         commits.begin();

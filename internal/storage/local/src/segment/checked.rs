@@ -109,7 +109,8 @@ mod tests {
     proptest! {
         #[test]
         fn nothing_counts_that_was_not_added(added in prop::collection::vec((0_u64..200, 0_u64..40), 0..80)) {
-            let (mut checked, mut model) = (Checked::default(), [false; 256]);
+            let mut checked = Checked::default();
+            let mut model = [false; 256];
             for (from, len) in added {
                 checked.add(from, from + len, Offset(0));
                 model[from as usize..(from + len) as usize].fill(true);

@@ -48,7 +48,9 @@ pub(crate) fn rebuild_closed(
     file: &dyn DiskFile,
     settings: &LogSettings,
 ) -> io::Result<ActiveSegment> {
-    let (log, base, len) = (segment.log(), segment.base(), segment.len());
+    let log = segment.log();
+    let base = segment.base();
+    let len = segment.len();
     // The open indexes may have lost their names.
     drop(files.close(log, base, &[Part::Index, Part::TimeIndex]));
     let walk = Walk::new(file, len, Some(base)).with_gaps(segment.has_gaps());
@@ -60,7 +62,9 @@ pub(crate) fn rebuild_closed(
     let mut list = BatchList::new(base, Some(digest), Some(index.clone()));
     // An intact index is the only proof against a damaged batch, so it keeps its entries.
     let is_intact = list.is_intact()?;
-    let (mut found, mut pending, mut written) = (Digest::EMPTY, Vec::new(), 0);
+    let mut found = Digest::EMPTY;
+    let mut pending = Vec::new();
+    let mut written = 0;
     let (reached, entries) =
         entries_of(walk.with_list(list), base, len, settings, true, &mut |at, header| {
             if !is_intact && let Some(entry) = found.add(base, at, header) {
@@ -96,10 +100,12 @@ pub(crate) fn extend_indexes(
     active: &mut ActiveSegment,
     from: u64,
 ) -> io::Result<()> {
-    let (file, settings) = (files.get(log, active.base, Part::Log)?, LogSettings::default());
+    let file = files.get(log, active.base, Part::Log)?;
+    let settings = LogSettings::default();
     let mut headers = Walk::headers(file.as_ref(), from, active.len);
     let mut reached = ActiveSegment { len: from, ..*active };
-    let (mut offsets, mut times) = (Vec::new(), Vec::new());
+    let mut offsets = Vec::new();
+    let mut times = Vec::new();
     while let Some((_, header)) = headers.next_header()? {
         add_batch(&mut reached, &settings, &(&header).into(), &mut offsets, &mut times);
     }
@@ -142,7 +148,8 @@ fn entries_of(
     each: &mut dyn FnMut(u64, &BatchHeader) -> io::Result<()>,
 ) -> io::Result<(ActiveSegment, IndexEntries)> {
     let mut reached = ActiveSegment::empty(base);
-    let (mut offsets, mut times) = (Vec::new(), Vec::new());
+    let mut offsets = Vec::new();
+    let mut times = Vec::new();
     while let Some(found) = walk.next()? {
         match found {
             Found::Batch { at, header, fault: None } => {

@@ -96,7 +96,8 @@ fn entries_end(file: &dyn DiskFile) -> io::Result<u64> {
 }
 
 fn read_entries(file: &dyn DiskFile, from: u64) -> io::Result<Entries> {
-    let (mut entries, end) = (Entries::new(), entries_end(file)?);
+    let mut entries = Entries::new();
+    let end = entries_end(file)?;
     for at in (from..end).step_by(PIECE) {
         let mut piece = vec![0; (end - at).min(PIECE as u64) as usize];
         read_around_bad_blocks(file, &mut piece, at)?;

@@ -88,7 +88,8 @@ mod tests {
     #[test]
     fn a_check_waits_for_an_operation_that_is_about_to_fail() {
         let writeback = &Writeback::default();
-        let ((begun, begins), (checked, checks)) = (mpsc::channel(), mpsc::channel());
+        let (begun, begins) = mpsc::channel();
+        let (checked, checks) = mpsc::channel();
         thread::scope(|scope| {
             scope.spawn(move || {
                 writeback.run(LogId(2), || {

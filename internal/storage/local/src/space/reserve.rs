@@ -232,7 +232,8 @@ impl Space {
     pub(crate) fn make_space_for_letters(&self, bytes: u64) -> bool {
         // Letters are in the database and in its journal, and their pages may be half empty.
         let needed = 4 * bytes.max(LETTERS_MIN);
-        let (keep, mut reserve) = (self.wanted_bytes() - self.whole / 4, self.reserve.lock());
+        let keep = self.wanted_bytes() - self.whole / 4;
+        let mut reserve = self.reserve.lock();
         // Letters must not take the space that was released for other work.
         !reserve.is_simulated_full
             && (reserve.held <= keep || reserve.cut(keep).is_ok())
@@ -271,7 +272,8 @@ impl Space {
     }
 
     fn watch(&self) {
-        let (mut reserve, mut failure) = (self.reserve.lock(), None);
+        let mut reserve = self.reserve.lock();
+        let mut failure = None;
         while !reserve.stopped {
             if !self.is_full() {
                 // Another error than a lack of space is no reason to refuse records.
@@ -399,7 +401,8 @@ impl DiskReserve for Space {
     }
 
     fn await_space_for_page(&self) -> bool {
-        let (now, mut reserve) = (self.clock.monotonic(), self.reserve.lock());
+        let now = self.clock.monotonic();
+        let mut reserve = self.reserve.lock();
         match self.try_space(&self.root, RESERVE_STEP) {
             Ok(()) => {
                 let (since, faults) = reserve
@@ -442,7 +445,8 @@ mod tests {
 
     #[test]
     fn the_reserve_is_on_the_disk_and_given_up_in_steps() {
-        let (dir, disk) = (tempfile::tempdir().unwrap(), failing());
+        let dir = tempfile::tempdir().unwrap();
+        let disk = failing();
         let space = open(&disk, dir.path());
         let about = || fs::metadata(dir.path().join(RESERVE_FILE)).unwrap();
         assert!(!space.is_full());
@@ -467,7 +471,8 @@ mod tests {
 
     #[test]
     fn a_start_on_a_full_disk_has_the_reserve_and_a_later_one_makes_it_again() {
-        let (dir, disk) = (tempfile::tempdir().unwrap(), failing());
+        let dir = tempfile::tempdir().unwrap();
+        let disk = failing();
         drop(open(&disk, dir.path()));
         disk.fail_from_now();
         let space = open(&disk, dir.path());

@@ -81,11 +81,13 @@ impl WatchedDisk {
         root: &Path,
         wal_file_bytes: u64,
     ) -> Self {
-        let (logs, wal) = (root.join("logs"), root.join("wal"));
+        let logs = root.join("logs");
+        let wal = root.join("wal");
         let started = AtomicBool::new(false);
         let state = root.join(STATE_FILE);
         let id = file_id(&state).ok().flatten();
-        let (state, place_due) = ((state, id), Mutex::default());
+        let state = (state, id);
+        let place_due = Mutex::default();
         let pending = Arc::new(PendingWrites::new(clock.clone()));
         let watch = Watch { pending, space, state, clock, place_due, logs, wal, wal_file_bytes, started };
         Self { inner, watch: Arc::new(watch), may_sort: false }
@@ -401,7 +403,8 @@ mod tests {
 
     #[test]
     fn a_sync_hangs_after_ten_seconds() {
-        let (Data { dir, failing, space, .. }, clock) = (data(false), Arc::new(ManualClock::at(0)));
+        let Data { dir, failing, space, .. } = data(false);
+        let clock = Arc::new(ManualClock::at(0));
         let disk = WatchedDisk::new(Arc::new(failing), space, clock.clone(), dir.path(), WAL_FILE_BYTES);
         let inner = Arc::new(SlowFile(clock, disk.clone()));
         WatchedFile { inner, role: Role::Segment, watch: disk.watch, this: Weak::new(), ordinary: None }

@@ -130,7 +130,8 @@ impl LogStore {
 
     /// The state and the counters of the logs.
     pub fn metrics(&self) -> StorageMetrics {
-        let (memory, wal) = (self.arena.memory(), self.ring.pressure());
+        let memory = self.arena.memory();
+        let wal = self.ring.pressure();
         StorageMetrics {
             memory,
             wal_bytes: wal.live_bytes,
@@ -217,7 +218,8 @@ impl LogStore {
         log.delete();
         let (done, forgotten) = oneshot::channel();
         self.inbox.send(Control::Forget { log: log.clone(), done });
-        let (removals, log) = (self.queues.removals.clone(), log.clone());
+        let removals = self.queues.removals.clone();
+        let log = log.clone();
         async move {
             if forgotten.await.is_err() {
                 return Err(StorageError::Failed("the store was shut down".into()));
@@ -276,7 +278,8 @@ impl LogStore {
             self.inbox.send(Control::LogStart { log: log.clone(), offset, done });
             moved
         });
-        let (log, queues) = (log.clone(), self.queues.clone());
+        let log = log.clone();
+        let queues = self.queues.clone();
         async move {
             if let Some(moved) = moved {
                 let stopped = |_| AppendError::Failed("the store was shut down".into());

@@ -176,7 +176,8 @@ impl Start<'_> {
     ) -> Result<(LogStore, Arc<DurableEnd>), OpenError> {
         let Self { root, options, files, .. } = self;
         let arena = Arena::new(options.arena_bytes);
-        let (queues, inbox) = (Arc::new(WorkQueues::default()), Arc::new(WalInbox::default()));
+        let queues = Arc::new(WorkQueues::default());
+        let inbox = Arc::new(WalInbox::default());
         let ring = Arc::new(self.ring(&mut recovered.wal, &inbox));
         let durable_end = DurableEnd::open(files.disk().clone(), root, recovered.wal.next_lsn)
             .map_err(OpenError::io(&root.join(WAL_MARK)))?;
@@ -226,7 +227,9 @@ impl Start<'_> {
     }
 
     fn run_writers(&self, store: &LogStore) -> impl Fn() -> RunWriter + use<> {
-        let (queues, files, padded) = (store.queues.clone(), self.files.clone(), self.padded.clone());
+        let queues = store.queues.clone();
+        let files = self.files.clone();
+        let padded = self.padded.clone();
         let &Options { run_bytes, direct_min_bytes, .. } = self.options;
         move || RunWriter {
             queues: queues.clone(),
@@ -443,7 +446,8 @@ impl Start<'_> {
         *store.eraser.cleaner.lock() = Some(Cleaner { pacer, ..self.cleaner(store, &team, None) });
         let cleaners = Vec::from_iter((0..team.size).map(|number| self.cleaner(store, &team, Some(number))));
         let spawn = |name: &str, body: Box<dyn FnOnce() + Send>| {
-            let (inbox, ring) = (inbox.clone(), ring.clone());
+            let inbox = inbox.clone();
+            let ring = ring.clone();
             let is_wal = name == "wal";
             let abandon = move || {
                 ring.stop();

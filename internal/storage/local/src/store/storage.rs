@@ -239,7 +239,8 @@ impl LocalStorage {
             &faults,
             conditions.clone(),
         )?;
-        let (scrubbed, verify_list) = (state.clone(), listing.verifier());
+        let scrubbed = state.clone();
+        let verify_list = listing.verifier();
         logs.scrub_also(Box::new(move |pace| {
             scrubbed.scrub(pace)?;
             // A read of a damaged page would stop the broker.
@@ -421,8 +422,12 @@ impl Storage for LocalStorage {
 
     async fn close(&self) -> Result<(), StorageError> {
         let (done, closed) = oneshot::channel();
-        let (logs, state, lock) = (self.logs.clone(), self.state.clone(), self.lock.clone());
-        let (listing, space, backup) = (self.listing.clone(), self.space.clone(), self.backup.clone());
+        let logs = self.logs.clone();
+        let state = self.state.clone();
+        let lock = self.lock.clone();
+        let listing = self.listing.clone();
+        let space = self.space.clone();
+        let backup = self.backup.clone();
         // Closing waits for the storage threads, and a network thread must not wait.
         let closing = move || {
             if let Some(backup) = backup {

@@ -67,7 +67,9 @@ impl NewWal {
         directory: u64,
         batches: &[(LogId, BatchHeader, Bytes)],
     ) -> io::Result<(SealedFile, u32)> {
-        (self.file, self.sequence, self.lsn) = (None, sequence.saturating_sub(1), 0);
+        self.file = None;
+        self.sequence = sequence.saturating_sub(1);
+        self.lsn = 0;
         batches.iter().for_each(|(log, header, batch)| self.add(*log, header, batch));
         self.write_record()?;
         self.ring.remove_sealed(|_| true);
@@ -78,7 +80,9 @@ impl NewWal {
 
     /// Begins the file that follows the sealed ones. A start needs it even if it gets no record.
     pub fn begin_after(&mut self, sequence: u64, lsn: u64) -> io::Result<()> {
-        (self.first_sequence, self.sequence, self.lsn) = (sequence + 1, sequence, lsn + 1);
+        self.first_sequence = sequence + 1;
+        self.sequence = sequence;
+        self.lsn = lsn + 1;
         self.file = Some(self.space_for(0)?);
         Ok(())
     }

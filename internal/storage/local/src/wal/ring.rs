@@ -477,7 +477,8 @@ impl Ring {
 
     /// Turns freed files without readers into spares. Removes those of unusual length.
     fn reuse_freed(&self, mut state: MutexGuard<'_, RingState>) {
-        let (mut still_read, mut unusual) = (Vec::new(), Vec::new());
+        let mut still_read = Vec::new();
+        let mut unusual = Vec::new();
         for file in std::mem::take(&mut state.freed) {
             match Arc::try_unwrap(file) {
                 Ok(file) if file.header.file_len == self.file_len => {
@@ -493,7 +494,8 @@ impl Ring {
         drop(state);
         // Remove large files without the lock: that takes long, and the WAL thread needs the lock.
         for file in unusual {
-            let (number, len) = (file.number, file.header.file_len);
+            let number = file.number;
+            let len = file.header.file_len;
             self.remove_file(number);
             drop(file);
             let mut state = self.state.lock();
@@ -645,7 +647,8 @@ mod tests {
         let ring: Arc<OnceLock<Ring>> = Arc::default();
         let was_free = Arc::new(AtomicBool::new(false));
         let closed = {
-            let (ring, was_free) = (ring.clone(), was_free.clone());
+            let ring = ring.clone();
+            let was_free = was_free.clone();
             move || was_free.store(ring.get().unwrap().state.try_lock().is_some(), Ordering::SeqCst)
         };
         let file = |sequence, file_len, file| {

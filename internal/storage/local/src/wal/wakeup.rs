@@ -58,7 +58,8 @@ mod tests {
         let wakeup = Arc::new(Wakeup::default());
         let work = Arc::new(AtomicBool::new(false));
         let ringer = {
-            let (wakeup, work) = (wakeup.clone(), work.clone());
+            let wakeup = wakeup.clone();
+            let work = work.clone();
             thread::spawn(move || {
                 work.store(true, Ordering::SeqCst);
                 wakeup.wake();

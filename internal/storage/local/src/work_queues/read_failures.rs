@@ -39,7 +39,8 @@ pub(crate) struct Unreadable {
 impl ReadFailures {
     /// Records a failed attempt. Returns whether the batch counts as lost.
     pub(crate) fn add(&self, log: LogId, offset: Offset, why: &Unreadable, now: Duration) -> bool {
-        let (mut failures, is_loss) = (self.0.lock(), why.is_loss);
+        let mut failures = self.0.lock();
+        let is_loss = why.is_loss;
         let same = failures.get(&log).filter(|it| (it.offset, it.is_loss) == (offset, is_loss));
         let (since, attempts) = same.map_or((now, 1), |it| (it.since, it.attempts + 1));
         let retry_at = now + PAUSE_MAX.min(Duration::from_secs(2_u64.saturating_pow(attempts - 1)));

@@ -131,7 +131,8 @@ impl Removals {
         space: impl Fn() -> io::Result<(u64, u64)>,
     ) -> Result<bool, E> {
         // In this order, bytes that are freed meanwhile are not missed.
-        let (unfreed, (mut free, size)) = (self.unfreed_bytes(), space()?);
+        let unfreed = self.unfreed_bytes();
+        let (mut free, size) = space()?;
         let wanted = wanted(size);
         let pauses = if free.saturating_add(unfreed) >= wanted { SPACE_PAUSES } else { 0 };
         for _ in 0..pauses {
@@ -159,7 +160,8 @@ impl Removals {
     /// Makes the remover free all space at once.
     pub(crate) fn hurry(&self) {
         let mut state = self.state.lock();
-        (state.hurry, state.is_sealed_pinned) = (true, false);
+        state.hurry = true;
+        state.is_sealed_pinned = false;
         self.wake.notify_one();
     }
 

@@ -93,7 +93,8 @@ impl RetentionQueue {
         let mut state = self.state.lock();
         state.grown_bytes += bytes;
         if state.grown_bytes > state.tiered.map_or(u64::MAX, |it| it.step_bytes).min(state.step_bytes) {
-            (state.grown_bytes, state.disk) = (0, true);
+            state.grown_bytes = 0;
+            state.disk = true;
             self.wake.notify_one();
         }
     }
@@ -101,7 +102,8 @@ impl RetentionQueue {
     /// Sets the growth that causes a check of the used space, and the sizes of segments.
     pub(crate) fn limit_growth(&self, step_bytes: u64, segment_sizes: Option<SegmentSizes>) {
         let mut state = self.state.lock();
-        (state.step_bytes, state.segment_sizes) = (step_bytes, segment_sizes);
+        state.step_bytes = step_bytes;
+        state.segment_sizes = segment_sizes;
     }
 
     pub(crate) fn limit_tiered_growth(&self, growth: TieredGrowth) {

@@ -148,7 +148,8 @@ impl LogChanges {
     /// Records that the copy has these offsets of a log, which it had at the time `at`.
     pub(crate) fn confirm(&mut self, log: LogId, copied: Range<Offset>, at: Duration) {
         if let Some(changed) = self.logs.get_mut(&log) {
-            (changed.copied, changed.held_since) = (copied, Some(at));
+            changed.copied = copied;
+            changed.held_since = Some(at);
         }
     }
 

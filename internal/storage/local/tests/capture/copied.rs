@@ -34,7 +34,8 @@ pub fn check(options: &Options, test: impl Fn(&Original, &mut Copied) + Sync) {
             let row = wait(store.topics().create(conformance::topic(number, 1))).unwrap();
             store.open_log(row.logs[0], fixture::settings())
         });
-        let (it, mut copy) = (Original { dir, capture: store.capture(), store, logs }, Copied::default());
+        let it = Original { dir, capture: store.capture(), store, logs };
+        let mut copy = Copied::default();
         assert_eq!(copy.cut(&it), Err(CaptureError::Gap));
         copy.base(&it.capture).unwrap();
         test(&it, &mut copy);
@@ -91,7 +92,8 @@ impl Copied {
     /// Takes a base whose checkpoint has the ends of this copy.
     pub fn base(&mut self, capture: &Capture) -> Result<(), CaptureError> {
         self.pages.clear();
-        let (state, logs) = (capture.whole_state(&mut |part| self.apply(part))?, self.logs.clone());
+        let state = capture.whole_state(&mut |part| self.apply(part))?;
+        let logs = self.logs.clone();
         let ends = |log| Offset(logs.get(&log).map_or(0, |it| it.end));
         capture
             .cut(Since::Base { state, ends: &ends }, &mut |part| self.apply(part))
@@ -125,7 +127,8 @@ impl Copied {
     /// Builds the database, and returns its committed offsets.
     pub fn offsets(&self) -> io::Result<Vec<i64>> {
         let dir = scratch_dir();
-        let (path, mut offsets) = (dir.path().join("copy"), Vec::new());
+        let path = dir.path().join("copy");
+        let mut offsets = Vec::new();
         let mut copy = StateCopy::create(&path)?;
         copy.apply(&self.pages)?;
         copy.finish()?;

@@ -174,7 +174,8 @@ fn a_missing_outdated_or_damaged_page_is_refused() {
         copy.cut(it).unwrap();
         assert!((2..12).contains(&((copy.pages.len() - before) / PAGE)));
         for at in (before..copy.pages.len()).step_by(PAGE) {
-            let (mut short, mut flipped) = (copy.clone(), copy.clone());
+            let mut short = copy.clone();
+            let mut flipped = copy.clone();
             short.pages.drain(at..at + PAGE);
             flipped.pages[at + 200] ^= 1;
             assert_eq!(
@@ -189,10 +190,12 @@ fn a_missing_outdated_or_damaged_page_is_refused() {
 #[test]
 fn a_large_database_is_copied_unless_it_is_damaged() {
     let dir = tempfile::tempdir().unwrap();
-    let (path, mut copy) = (dir.path().join("state.db"), Copied::default());
+    let path = dir.path().join("state.db");
+    let mut copy = Copied::default();
     wait(fixture::open(dir.path()).close()).unwrap();
     edit(&path, "CREATE TABLE filler AS SELECT zeroblob(17000000)").unwrap();
-    let (file, store) = (fs::File::options().write(true).open(path).unwrap(), fixture::open(dir.path()));
+    let file = fs::File::options().write(true).open(path).unwrap();
+    let store = fixture::open(dir.path());
     copy.base(&store.capture()).unwrap();
     assert_eq!(store.capture().state_bytes(None), file.metadata().unwrap().len());
     copy.offsets().unwrap();
@@ -250,7 +253,8 @@ fn a_full_disk_holds_nothing() {
 #[test]
 fn a_base_gets_the_batches_that_were_cut_and_deleted_after_its_checkpoint() {
     check(&flushing(), |it, copy| {
-        let (hold, mut base) = (it.capture.hold_tails(), Copied::default());
+        let hold = it.capture.hold_tails();
+        let mut base = Copied::default();
         it.append(0, 200);
         it.purge();
         copy.cut(it).unwrap();
@@ -278,7 +282,8 @@ fn the_cleaner_waits_for_a_cut_or_for_a_minute() {
         it.logs[0].set_settings(LogSettings { compaction, ..fixture::settings() });
         it.store
             .set_cleaner_pace(CleanerPace { backoff: Duration::from_secs(1), bytes_per_second: f64::MAX });
-        let (mut writer, mut builder) = (Writer::new(&it.store), BatchBuilder::new());
+        let mut writer = Writer::new(&it.store);
+        let mut builder = BatchBuilder::new();
         builder
             .push(&NewRecord { timestamp: TimestampMs(1), key: Some(b"k"), value: Some(b"v"), headers: &[] })
             .unwrap();

@@ -23,7 +23,8 @@ fn seeds(full: u64) -> Range<u64> {
 
 /// A log that was not cleaned yet.
 async fn written(seed: u64, batches: usize) -> (SimDisk, Running, Model) {
-    let (disk, mut model) = (SimDisk::recording(Path::new(ROOT)), Model::new(seed));
+    let disk = SimDisk::recording(Path::new(ROOT));
+    let mut model = Model::new(seed);
     let mut it = Running::open(disk.clone(), &Arc::new(ManualClock::at(1_700_000_000_000)));
     model.write(&mut it, batches).await;
     (disk, it, model)
@@ -102,7 +103,8 @@ async fn the_cleaner_passes_a_batch_that_it_cannot_open_and_catches_up_when_that
 async fn cleaning_finishes_while_commits_never_pause() {
     let (disk, mut it, model) = written(1, 40).await;
     disk.slow_down(Path::new("/data/wal"), Duration::from_millis(5));
-    let (busy, bytes) = (it.store.log(2), harness::batch(&"v".repeat(16 << 10), 1));
+    let busy = it.store.log(2);
+    let bytes = harness::batch(&"v".repeat(16 << 10), 1);
     it.compact(EAGER);
     let produce = async {
         while it.store.store.metrics().compacted_bytes == 0 {
@@ -144,7 +146,8 @@ async fn several_cleaners_clean_all_logs_and_one_does_not_hold_up_the_others() {
 async fn a_power_cut_or_a_kill_at_any_step_loses_no_value_and_revives_none() {
     for seed in seeds(1) {
         let (disk, it, mut model) = written(seed, 18).await;
-        let (first, committed) = (disk.record().ops().len(), model.committed.clone());
+        let first = disk.record().ops().len();
+        let committed = model.committed.clone();
         it.compact(EAGER);
         expire(&it, &mut model).await;
         it.store.close();

@@ -90,7 +90,9 @@ impl Running {
     }
 
     async fn read_from(&self, from: Offset) -> (Entries, usize) {
-        let (bounds, mut found, mut markers) = (self.log.bounds(), Entries::new(), 0);
+        let bounds = self.log.bounds();
+        let mut found = Entries::new();
+        let mut markers = 0;
         let mut at = bounds.log_start.max(from);
         while at < bounds.last_stable {
             let search =
@@ -196,7 +198,8 @@ impl Model {
 
     /// Producers from 3 on have no transactions.
     pub async fn append(&mut self, to: &mut Running, producer: usize) {
-        let (mut builder, count) = (BatchBuilder::new(), 1 + self.below(5));
+        let mut builder = BatchBuilder::new();
+        let count = 1 + self.below(5);
         if let Some((sequence, _)) = self.producers.get_mut(producer) {
             let ProducerInstance { id, epoch } = ProducerInstance::new(producer as i64, 0);
             builder = builder.producer(id, epoch, Sequence(*sequence)).transactional();

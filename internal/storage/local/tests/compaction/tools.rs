@@ -65,7 +65,8 @@ async fn a_damaged_batch_costs_only_its_records() {
 async fn a_raised_base_offset_is_not_served() {
     let mut cases = 0;
     for state in files_of(&golden(), FIRST, "cleaned") {
-        let (path, mut at) = (state.with_extension("log"), 0);
+        let path = state.with_extension("log");
+        let mut at = 0;
         let headers = headers(&path);
         for (number, header) in headers.iter().enumerate().filter(|(_, it)| it.record_count > 0).take(2) {
             // Beyond the end of the segment, and onto the next batch.
@@ -73,7 +74,8 @@ async fn a_raised_base_offset_is_not_served() {
                 .into_iter()
                 .chain(headers.get(number + 1).map(|it| it.base_offset))
             {
-                let (dir, mut bytes) = (copy_of(&golden()), fs::read(&path).unwrap());
+                let dir = copy_of(&golden());
+                let mut bytes = fs::read(&path).unwrap();
                 bytes[at..at + 8].copy_from_slice(&base.0.to_be_bytes());
                 fs::write(dir.path().join(path.strip_prefix(golden()).unwrap()), bytes).unwrap();
                 let it = open(dir.path());
@@ -108,7 +110,8 @@ async fn a_raised_base_offset_is_not_served() {
 async fn a_seal_shows_every_wrong_offset_and_length() {
     assert_eq!(dump(&sealed()), fs::read_to_string(sealed().with_extension("txt")).unwrap());
     let all = read_batches(copy_of(&sealed()).path()).await;
-    let (name, mut at) = (longest_sealed(), 0);
+    let name = longest_sealed();
+    let mut at = 0;
     let headers = headers(&sealed().join(&name));
     for (number, header) in
         headers.iter().enumerate().filter(|(_, it)| it.record_count > 0).take(sample_or_full(1, 4))
@@ -141,10 +144,11 @@ async fn a_seal_shows_every_wrong_offset_and_length() {
 async fn the_cleaner_does_not_seal_a_wrong_offset() {
     let dir = copy_of(&sealed());
     let path = dir.path().join(longest_sealed());
-    let (headers, mut bytes) = (headers(&path), fs::read(&path).unwrap());
+    let headers = headers(&path);
+    let mut bytes = fs::read(&path).unwrap();
     let before_gap = headers.windows(2).position(|pair| pair[0].next_offset() < pair[1].base_offset).unwrap();
-    let (at, base) =
-        (headers[..before_gap].iter().map(|it| it.length).sum::<usize>(), headers[before_gap].base_offset);
+    let at = headers[..before_gap].iter().map(|it| it.length).sum::<usize>();
+    let base = headers[before_gap].base_offset;
     bytes[at..at + 8].copy_from_slice(&base.plus(1).0.to_be_bytes());
     fs::write(&path, &bytes).unwrap();
     let it = open(dir.path());
@@ -170,7 +174,8 @@ async fn the_cleaner_passes_a_damaged_segment() {
     flip(&path, 70);
     let damaged = fs::read(&path).unwrap();
     let mut it = open(dir.path());
-    let (from, mut model) = (it.log.bounds().high_watermark, Model::new(1));
+    let from = it.log.bounds().high_watermark;
+    let mut model = Model::new(1);
     for _ in 0..40 {
         model.append(&mut it, 3).await;
     }
@@ -236,8 +241,10 @@ async fn a_checkpoint_from_before_a_cleaning_is_refused_and_repaired() {
     {
         // The write-ahead log keeps all batches.
         let options = &Options { wal_file_bytes: 1 << 20, wal_max: Some(8 << 20), ..options() };
-        let (dir, mut model) = (scratch_dir(), Model::new(3));
-        let (checkpoint, older) = (dir.path().join("checkpoint"), scratch_dir());
+        let dir = scratch_dir();
+        let mut model = Model::new(3);
+        let checkpoint = dir.path().join("checkpoint");
+        let older = scratch_dir();
         fs::copy(golden().join("state.db"), dir.path().join("state.db")).unwrap();
         let mut it = open_with(dir.path(), options);
         it.log.set_settings(LogSettings { segment_bytes: first_bytes, ..settings(None) });
@@ -266,7 +273,8 @@ async fn a_checkpoint_from_before_a_cleaning_is_refused_and_repaired() {
 
         let segments =
             || Vec::from_iter(files_of(dir.path(), FIRST, "log").iter().map(|it| fs::read(it).unwrap()));
-        let (before, known) = (segments(), KnownLogs { live: [FIRST].into(), ..KnownLogs::default() });
+        let before = segments();
+        let known = KnownLogs { live: [FIRST].into(), ..KnownLogs::default() };
         let error = Store::on(Arc::new(RealDisk::new(false)), dir.path(), &known, options).err().unwrap();
         assert!(error.to_string().contains(expected), "{error}");
         assert_eq!(segments(), before);
@@ -326,7 +334,8 @@ async fn a_swap_may_be_interrupted_at_any_step() {
     it.compact(EAGER);
     it.reach(&model, &last(&model.committed)).await;
     it.store.close();
-    let (record, mut seen) = (disk.record(), Vec::new());
+    let record = disk.record();
+    let mut seen = Vec::new();
     let step = sample_or_full(5, 1);
     for at in 0..record.ops().len() {
         let killed = SimDisk::after_kill(&record, at, 0);
@@ -343,7 +352,8 @@ async fn a_swap_may_be_interrupted_at_any_step() {
         if !seen.len().is_multiple_of(step) {
             continue;
         }
-        let (dir, copy) = (export(&killed), scratch_dir());
+        let dir = export(&killed);
+        let copy = scratch_dir();
         assert_eq!((impacts(dir.path()), repair(dir.path())), (vec![], false));
         let shown = dump(dir.path());
         assert!(!shown.contains("unknown") && !shown.contains("expected"), "{shown}");
@@ -372,7 +382,8 @@ async fn a_backup_follows_batches_that_bypass_the_wal_while_the_cleaner_works() 
 async fn back_up_while_cleaning(bypass_bytes: Option<usize>) {
     // Smaller files would be reused before they are copied.
     let options = &Options { bypass_bytes, wal_file_bytes: 1 << 20, wal_max: Some(8 << 20), ..options() };
-    let (dir, mut model) = (scratch_dir(), Model::new(9));
+    let dir = scratch_dir();
+    let mut model = Model::new(9);
     fs::copy(golden().join("state.db"), dir.path().join("state.db")).unwrap();
     let mut it = open_with(dir.path(), options);
     model.write(&mut it, 40).await;
@@ -380,7 +391,8 @@ async fn back_up_while_cleaning(bypass_bytes: Option<usize>) {
     assert!(within(PATIENCE, async || dir.path().join(format!("logs/1/{:020}.cleaned", 0)).exists()).await);
     for _ in seeds(2) {
         model.write(&mut it, 5).await;
-        let (copy, before) = (scratch_dir(), it.log.bounds().high_watermark);
+        let copy = scratch_dir();
+        let before = it.log.bounds().high_watermark;
         let (from, to) = (dir.path().to_owned(), copy.path().to_owned());
         let copying = thread::spawn(move || backup(&from, &to));
         // Without a limit, each backup would make the next one slower.
@@ -390,7 +402,8 @@ async fn back_up_while_cleaning(bypass_bytes: Option<usize>) {
         copying.join().unwrap().unwrap();
         assert_eq!(impacts(copy.path()), []);
         let restored = open_with(copy.path(), options);
-        let (mut expected, end) = (model.committed.clone(), restored.log.bounds().last_stable);
+        let mut expected = model.committed.clone();
+        let end = restored.log.bounds().last_stable;
         expected.retain(|offset, _| *offset < end);
         assert!(end >= before);
         assert_eq!(values(&restored.read().await.0), values(&expected));
@@ -409,7 +422,8 @@ async fn write_golden() {
     store.topics().create(conformance::topic(1, 1)).await.unwrap();
     store.close().await.unwrap();
     drop(store);
-    let (mut it, mut model) = (open(&dir), Model::new(5));
+    let mut it = open(&dir);
+    let mut model = Model::new(5);
     model.write(&mut it, 40).await;
     it.compact(EAGER);
     it.reach(&model, &last(&model.committed)).await;
@@ -474,7 +488,8 @@ fn open(dir: &Path) -> Running {
 
 fn open_with(dir: &Path, options: &Options) -> Running {
     let known = KnownLogs { live: [FIRST].into(), ..KnownLogs::default() };
-    let (disk, clock) = (Arc::new(RealDisk::new(false)), Arc::new(ManualClock::at(1_700_000_000_000)));
+    let disk = Arc::new(RealDisk::new(false));
+    let clock = Arc::new(ManualClock::at(1_700_000_000_000));
     let store = Store::beside(disk, clock.clone(), dir, &known, options, Box::new(|_| {})).unwrap();
     store.store.set_cleaner_pace(CleanerPace { backoff: Duration::ZERO, bytes_per_second: f64::MAX });
     Running { log: store.store.open_log(FIRST, settings(None)), store, clock }
@@ -490,7 +505,9 @@ async fn read(dir: &Path) -> Entries {
 
 /// The batches with records after a start. No transaction may be open.
 async fn read_batches(dir: &Path) -> Vec<BatchHeader> {
-    let (it, mut at, mut found) = (open(dir), Offset::ZERO, Vec::new());
+    let it = open(dir);
+    let mut at = Offset::ZERO;
+    let mut found = Vec::new();
     let end = it.log.bounds().high_watermark;
     assert_eq!(it.log.bounds().last_stable, end);
     while at < end {

@@ -90,14 +90,18 @@ impl Log {
         sends: Sends,
     ) -> (Bytes, Outcome) {
         let producer = &self.producers[number];
-        let (known, next) = (producer.known, producer.next_sequence);
-        let (mut epoch, mut sequence, mut records) = (producer.epoch, next, append.records as i32);
+        let known = producer.known;
+        let next = producer.next_sequence;
+        let mut epoch = producer.epoch;
+        let mut sequence = next;
+        let mut records = append.records as i32;
         match sends {
             Sends::Next => {}
             Sends::Again(back) => {
                 let at = producer.last.len().checked_sub(back + 1);
                 if let Some((first, count, _)) = at.map(|at| producer.last[at]) {
-                    (sequence, records) = (first, count);
+                    sequence = first;
+                    records = count;
                 }
             }
             Sends::Gap(records) => sequence += records,
@@ -130,7 +134,9 @@ impl Log {
         if epoch != producer.epoch {
             producer.last.clear();
         }
-        (producer.known, producer.epoch, producer.next_sequence) = (true, epoch, sequence + records);
+        producer.known = true;
+        producer.epoch = epoch;
+        producer.next_sequence = sequence + records;
         producer.last.push_back((sequence, records, base));
         (bytes, Outcome::Stored(base))
     }

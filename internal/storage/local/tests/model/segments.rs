@@ -32,7 +32,8 @@ pub fn check(disk: &SimDisk, model: &[Log], opened: &[i64]) {
 
 fn check_segment(bytes: &[u8], number: usize, (log, opened): (&Log, i64), next: &mut Option<i64>) {
     let settings = settings(number);
-    let (mut at, mut first_time) = (0, None);
+    let mut at = 0;
+    let mut first_time = None;
     while at < bytes.len() {
         let header = BatchHeader::parse(&bytes[at..]).unwrap();
         let base = header.base_offset.0;

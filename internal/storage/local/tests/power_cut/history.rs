@@ -118,7 +118,8 @@ impl History {
     /// the commits in flight the database has. It keeps these, because a start syncs what it finds.
     pub fn until_kill(&self, marks: usize, choice: u64) -> Self {
         let mut events = self.events[..marks].to_vec();
-        let (mut begun, mut committed) = (0, 0);
+        let mut begun = 0;
+        let mut committed = 0;
         for event in &events {
             match event {
                 Event::Acknowledged(..) | Event::DeletionBegun(..) | Event::Deleted(..) => {}
@@ -139,7 +140,8 @@ impl History {
     /// Returns the guarantees at a cut. `choice` selects which of the commits in flight survived.
     pub fn at(&self, cut: &PowerCut<'_>, choice: u64) -> Promised {
         let mut promised = self.start.clone();
-        let (mut begun, mut committed) = (0, 0);
+        let mut begun = 0;
+        let mut committed = 0;
         for mark in cut.marks() {
             match self.events[mark as usize] {
                 Event::Acknowledged(log, batches) => {

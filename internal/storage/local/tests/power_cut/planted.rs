@@ -88,7 +88,9 @@ fn each_forgotten_sync_of_sealing_and_sorting_is_noticed() {
 fn a_sealed_file_removed_before_its_checkpoint_is_noticed() {
     simulate(1, |_| {
         let load = load_with(&sealing(Sorting::Random), 106, 4, 120).remove(0);
-        let (mut ops, mut moved, mut checkpoint_at) = (load.record.ops().to_vec(), Vec::new(), 0);
+        let mut ops = load.record.ops().to_vec();
+        let mut moved = Vec::new();
+        let mut checkpoint_at = 0;
         for (at, (op, path)) in load.record.iter().enumerate() {
             match op {
                 Op::Write { .. } if place(path).0 == "checkpoint" => checkpoint_at = at,
@@ -157,7 +159,8 @@ fn a_checkpoint_renamed_before_it_is_synced_is_noticed() {
 /// Returns the record with the syncs of new checkpoint files delayed until after their renames, and the
 /// positions of these syncs.
 fn sync_after_rename(record: &Recording) -> (Recording, Vec<usize>) {
-    let (mut ops, mut windows) = (Vec::new(), Vec::new());
+    let mut ops = Vec::new();
+    let mut windows = Vec::new();
     let mut late = None;
     for (op, path) in record.iter() {
         if is_sync_of(op, path, "tmp") {
@@ -189,7 +192,9 @@ fn a_deletion_that_is_not_synced_is_noticed() {
 /// Returns the record with each removal of a log's directory delayed until a log's row is removed, and the positions
 /// of those moments. So neither the sync of the deletion nor that of a checkpoint covers the removal.
 fn without_syncs_of_deletions(load: &Load) -> (Recording, Vec<usize>) {
-    let (mut ops, mut delayed, mut drops) = (Vec::new(), Vec::new(), Vec::new());
+    let mut ops = Vec::new();
+    let mut delayed = Vec::new();
+    let mut drops = Vec::new();
     for op in load.record.ops() {
         match op {
             Op::RemoveDir(_) => delayed.push(op.clone()),

@@ -56,7 +56,8 @@ async fn check(disk: &Arc<dyn Disk>, store: &mut Store, promised: &Promised) -> 
         check_log(store, &log, id, acknowledged).await.map_err(at)?;
         let log_start = log.bounds().log_start.0;
         let start_of = |starts: &BTreeMap<u64, i64>| starts.get(&id).copied().unwrap_or(0);
-        let (deleted, deletions) = (start_of(&promised.deleted), start_of(&promised.deletions));
+        let deleted = start_of(&promised.deleted);
+        let deletions = start_of(&promised.deletions);
         if log_start < deleted || (!is_retained(id) && log_start > deletions) {
             return Err(at(format!(
                 "it begins at {log_start}; deleted up to {deleted}, at most {deletions}"
@@ -114,7 +115,9 @@ fn check_indexes(disk: &Arc<dyn Disk>, id: u64) -> Result<(), String> {
             read_file(disk, &dir.join(format!("{base:020}.{suffix}")))
                 .map_err(|e| format!("{base}.{suffix}: {e}"))
         };
-        let (log, index, times) = (read("log")?, read("index")?, read("timeindex")?);
+        let log = read("log")?;
+        let index = read("index")?;
+        let times = read("timeindex")?;
         let wrong = |what: String| format!("the index of segment {base}: {what}");
         let (last, largest) = walk(&log).ok_or_else(|| wrong("the log is not whole".into()))?;
         // A start may flush recovered batches before the log is opened. It then uses the default interval.
@@ -152,7 +155,9 @@ fn check_indexes(disk: &Arc<dyn Disk>, id: u64) -> Result<(), String> {
 
 /// Returns the last offset of a log file, and the length of its largest batch.
 fn walk(log: &[u8]) -> Option<(i64, u64)> {
-    let (mut at, mut last, mut largest) = (0, None, 0);
+    let mut at = 0;
+    let mut last = None;
+    let mut largest = 0;
     while at < log.len() {
         let header = BatchHeader::parse(&log[at..]).ok()?;
         at += header.length;

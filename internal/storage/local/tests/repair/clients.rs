@@ -49,7 +49,8 @@ async fn new_records_come_after_the_committed_offsets() {
 /// A later record of the write-ahead log that only moves the log start does not tell where the log ends.
 #[tokio::test]
 async fn a_deletion_does_not_hide_a_lost_end() {
-    let (running, dir) = (quiet_directory(false).await, scratch_dir());
+    let running = quiet_directory(false).await;
+    let dir = scratch_dir();
     let options = Options { checkpoint_interval: Duration::from_secs(3600), ..fixture::options() };
     let store = try_open_with(running.path(), &options).unwrap();
     let [first, _] = logs(&store);
@@ -74,7 +75,8 @@ async fn an_emptied_log_does_not_begin_again_without_the_checkpoint() {
     let dir = scratch_dir();
     build(dir.path()).await;
     let store = open(dir.path());
-    let ([first, second], mut writer) = (logs(&store), Writer::new(&store));
+    let [first, second] = logs(&store);
+    let mut writer = Writer::new(&store);
     store.delete_records(&first, first.bounds().high_watermark).await.unwrap();
     for number in 0..40 {
         writer.write(&second, plain(number)).await;
@@ -101,7 +103,8 @@ async fn a_log_without_a_trace_of_its_end_begins_after_every_committed_offset() 
         let dir = scratch_dir();
         build(dir.path()).await;
         let store = open(dir.path());
-        let ([_, second], mut writer) = (logs(&store), Writer::new(&store));
+        let [_, second] = logs(&store);
+        let mut writer = Writer::new(&store);
         for number in 0..40 {
             writer.write(&second, plain(number)).await;
         }
@@ -188,7 +191,8 @@ async fn a_producer_goes_on_after_its_lost_batches() {
 /// The checkpoint knows the first of two lost batches, but not the second.
 #[tokio::test]
 async fn a_producer_repeats_no_batch_and_goes_on_if_the_checkpoint_is_between_its_lost_batches() {
-    let (running, dir) = (scratch_dir(), scratch_dir());
+    let running = scratch_dir();
+    let dir = scratch_dir();
     build(running.path()).await;
     let options = Options { checkpoint_interval: Duration::from_secs(3600), ..Options::default() };
     for number in [BATCHES, BATCHES + 1] {
@@ -215,7 +219,8 @@ async fn a_producer_repeats_no_batch_and_goes_on_if_the_checkpoint_is_between_it
     repair.apply().unwrap();
     open(dir.path()).close().await.unwrap();
     let store = open(dir.path());
-    let ([first, _], mut writer) = (logs(&store), Writer::new(&store));
+    let [first, _] = logs(&store);
+    let mut writer = Writer::new(&store);
     for number in [BATCHES - 4, BATCHES - 1, BATCHES + 2, BATCHES + 2] {
         assert_eq!(writer.write(&first, batch(number)).await.0, number * fixture::RECORDS);
     }
@@ -227,12 +232,14 @@ async fn a_producer_repeats_no_batch_and_goes_on_if_the_checkpoint_is_between_it
 /// An old checkpoint knows the producer, and its later batches have been deleted since.
 #[tokio::test]
 async fn a_producer_goes_on_after_its_deleted_batches() {
-    let (dir, old) = (scratch_dir(), scratch_dir());
+    let dir = scratch_dir();
+    let old = scratch_dir();
     build(dir.path()).await;
     copy(&dir.path().join("checkpoint"), old.path());
     let options = Options { wal_max: Some(512 << 10), ..fixture::options() };
     let store = try_open_with(dir.path(), &options).unwrap();
-    let ([first, _], mut writer) = (logs(&store), Writer::new(&store));
+    let [first, _] = logs(&store);
+    let mut writer = Writer::new(&store);
     writer.write(&first, batch(BATCHES)).await;
     // These overwrite the batch in the write-ahead log.
     for number in 0..300 {

@@ -38,7 +38,8 @@ pub fn active(dir: &Path) -> (PathBuf, u64) {
 /// The positions of the frames in a checkpoint.
 pub fn frames(path: &Path) -> Vec<usize> {
     let bytes = fs::read(path).unwrap();
-    let (mut at, mut frames) = (16, Vec::new());
+    let mut at = 16;
+    let mut frames = Vec::new();
     while at + 16 <= bytes.len() {
         frames.push(at);
         at += 16 + u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap()) as usize;
@@ -71,7 +72,8 @@ pub fn wal_records(dir: &Path) -> Vec<WalRecord> {
             let entries =
                 (0..u32_at(at + 32)).map(|index| at + 48 + 48 * index).filter(|entry| bytes[*entry] == 1);
             let batches = entries.map(|entry| {
-                let (base, count) = (u64_at(entry + 16) as i64, u32_at(entry + 36) as i64);
+                let base = u64_at(entry + 16) as i64;
+                let count = u32_at(entry + 36) as i64;
                 (LogId(u64_at(entry + 8)), base..base + count, at + u32_at(entry + 24))
             });
             records.push(WalRecord {

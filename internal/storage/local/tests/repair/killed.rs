@@ -45,7 +45,8 @@ impl Killed {
         let store = open(running.path());
         let [first, second] = logs(&store);
         let mut writer = Writer::new(&store);
-        let (mut number, began) = (BATCHES, tokio::time::Instant::now());
+        let mut number = BATCHES;
+        let began = tokio::time::Instant::now();
         let dir = loop {
             for _ in 0..23 {
                 writer.write(&first, batch(number)).await;
@@ -150,7 +151,8 @@ pub fn logs(store: &LocalStorage) -> [Arc<dyn Log>; 2] {
 }
 
 pub async fn read_all(log: &Arc<dyn Log>) -> Content {
-    let (mut content, mut offset) = (Content::new(), log.bounds().log_start.0);
+    let mut content = Content::new();
+    let mut offset = log.bounds().log_start.0;
     while offset < log.bounds().high_watermark.0 {
         let before = offset;
         for batch in Batches::new(fixture::read_bytes(log, offset, 1 << 20).await.unwrap()) {

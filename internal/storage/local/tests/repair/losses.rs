@@ -67,7 +67,8 @@ async fn a_missing_write_ahead_log_leaves_the_segments() {
     let killed = Killed::with_records(33).await;
     let file = |dir: &Path| wal_records(dir).pop().unwrap().path;
     let damage = |dir: &Path| {
-        let (records, last) = (wal_records(dir), file(dir));
+        let records = wal_records(dir);
+        let last = file(dir);
         let before = &records.iter().rfind(|record| record.path != last).unwrap().path;
         fs::remove_file(before).unwrap();
         assert!(try_open(dir).is_err(), "the broker starts");
@@ -131,7 +132,8 @@ async fn a_damaged_checkpoint_loses_no_record() {
 
 #[tokio::test]
 async fn the_padding_of_the_last_segment_is_no_damage_without_a_checkpoint() {
-    let (killed, dir) = (Killed::new().await, scratch_dir());
+    let killed = Killed::new().await;
+    let dir = scratch_dir();
     let damage = |dir: &Path| {
         let last = files_of(dir, FIRST, "log").pop().unwrap();
         change(&last, |bytes| bytes.extend([0; 5000]));
@@ -217,10 +219,12 @@ async fn damaged_segments_keep_their_other_records() {
 async fn an_interrupted_write_is_not_listed_as_lost() {
     // Without checkpoints, no file is reused and the last write can pass for an interrupted one.
     let options = Options { checkpoint_interval: Duration::from_secs(3600), ..fixture::options() };
-    let (running, dir) = (scratch_dir(), scratch_dir());
+    let running = scratch_dir();
+    let dir = scratch_dir();
     build(running.path()).await;
     let store = try_open_with(running.path(), &options).unwrap();
-    let ([first, _], mut writer) = (logs(&store), Writer::new(&store));
+    let [first, _] = logs(&store);
+    let mut writer = Writer::new(&store);
     writer.write(&first, plain(0)).await;
     if wal_records(running.path()).pop().unwrap().at == BLOCK {
         writer.write(&first, plain(1)).await;
@@ -233,7 +237,8 @@ async fn an_interrupted_write_is_not_listed_as_lost() {
     fs::remove_file(dir.path().join("wal.mark")).unwrap();
 
     let store = try_open_with(dir.path(), &options).unwrap();
-    let ([_, second], mut writer) = (logs(&store), Writer::new(&store));
+    let [_, second] = logs(&store);
+    let mut writer = Writer::new(&store);
     for _ in 0..2 {
         writer.write(&second, long_batch()).await;
     }

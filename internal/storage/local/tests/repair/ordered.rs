@@ -19,10 +19,12 @@ const MAGIC_AT: usize = 16;
 async fn a_damaged_batch_comes_back_from_its_twin_unless_both_are_damaged() {
     let original = scratch_dir();
     let store = open(original.path());
-    let (topic, view) =
-        (new_topic(1, "ledger", 2, (ORDER_VIEW, "all")), new_topic(2, "all", 1, (ORDER_TOPIC, "ledger")));
+    let topic = new_topic(1, "ledger", 2, (ORDER_VIEW, "all"));
+    let view = new_topic(2, "all", 1, (ORDER_TOPIC, "ledger"));
     store.topics().create_ordered(topic, view).await.unwrap();
-    let (all, mut writer, mut count) = (logs(&store), Writer::new(&store), 0);
+    let all = logs(&store);
+    let mut writer = Writer::new(&store);
+    let mut count = 0;
     let has_segments = |id| {
         original.path().join(format!("logs/{id}")).exists() && files_of(original.path(), id, "log").len() > 1
     };
@@ -63,7 +65,8 @@ async fn a_damaged_batch_comes_back_from_its_twin_unless_both_are_damaged() {
         assert_eq!(text.contains("restored from the other copy"), lost == 0, "{damaged:?}: {text}");
         repair.apply().unwrap();
         inspect::check(dir.path(), &mut |problem| panic!("{problem}")).unwrap();
-        let (store, mut missing) = (open(dir.path()), 0);
+        let store = open(dir.path());
+        let mut missing = 0;
         for (log, before) in logs(&store).iter().zip(&content) {
             let found = read_all(log).await;
             assert!(found.iter().all(|(offset, record)| before[offset] == *record), "{text}");

@@ -43,7 +43,8 @@ impl Usage {
             return Err(ErrorKind::StorageFull.into());
         }
         self.used = self.used + len - file.0;
-        (self.most_used, *file) = (self.most_used.max(self.used), (len, SystemClock::new().wall()));
+        self.most_used = self.most_used.max(self.used);
+        *file = (len, SystemClock::new().wall());
         Ok(())
     }
 
@@ -149,7 +150,8 @@ impl DiskFile for BoundedFile {
     }
 
     fn write_all_at(&self, bufs: &[IoSlice<'_>], at: u64) -> io::Result<()> {
-        let (mut usage, bytes) = (self.usage.lock(), bufs.iter().map(|buf| buf.len() as u64).sum::<u64>());
+        let mut usage = self.usage.lock();
+        let bytes = bufs.iter().map(|buf| buf.len() as u64).sum::<u64>();
         usage.resize(&self.path, |len| len.max(at + bytes))?;
         usage.written_to_segments +=
             if self.path.extension().is_some_and(|it| it == "log") { bytes } else { 0 };

@@ -176,7 +176,8 @@ fn a_directory_that_stays_unreadable_is_not_rebuilt_for_each_read() {
 fn a_full_disk_needs_no_directory() {
     simulated(async || {
         let disk = sealed_disk().await;
-        let (store, path) = (open(&disk, 2, &options(Sorting::Never)), Victim::on(&disk).directory);
+        let store = open(&disk, 2, &options(Sorting::Never));
+        let path = Victim::on(&disk).directory;
         disk.remove_file(&path).unwrap();
         disk.set_full(true);
         assert_eq!(unreadable(&store).await, []);
@@ -195,7 +196,8 @@ fn a_long_directory_is_rebuilt_in_several_passes() {
             2,
             &Options { sorting: Sorting::WhenNeeded, bypass_bytes: Some(usize::MAX), ..large.clone() },
         );
-        let (logs, small) = ([store.log(1), store.log(2)], batch("small", 1));
+        let logs = [store.log(1), store.log(2)];
+        let small = batch("small", 1);
         for ticket in Vec::from_iter((0..34_000).map(|at| store.start(&logs[at % 2], small.clone()))) {
             store.finish(ticket).await.unwrap();
         }
@@ -240,7 +242,8 @@ fn a_rebuilt_directory_leaves_out_a_torn_record() {
 fn the_scrubber_lists_a_batch_until_it_is_intact_or_deleted() {
     simulated(async || {
         let disk = sealed_disk().await;
-        let (store, victim) = (open(&disk, 2, &scrubbing()), Victim::on(&disk));
+        let store = open(&disk, 2, &scrubbing());
+        let victim = Victim::on(&disk);
         for expected in [vec![victim.name()], vec![], vec![victim.name()]] {
             flip(&disk, &victim.file, victim.at);
             sleep(Duration::from_secs(1)).await;
@@ -335,7 +338,8 @@ fn an_unreadable_file_of_the_ring_is_sealed_and_producers_go_on() {
 fn a_vanished_file_is_given_up_after_ten_minutes() {
     simulated(async || {
         let disk = sealed_disk().await;
-        let (store, victim) = (open(&disk, 2, &options(Sorting::ByLoad)), Victim::on(&disk));
+        let store = open(&disk, 2, &options(Sorting::ByLoad));
+        let victim = Victim::on(&disk);
         disk.remove_file(&victim.file).unwrap();
         assert_eq!(unreadable(&store).await, [(1, 2)]);
         sleep(LONG / 2).await;
@@ -352,7 +356,8 @@ fn a_bad_block_loses_nothing_if_it_passes_and_keeps_its_file_if_it_stays() {
     simulated(async || {
         for passes in [true, false] {
             let disk = sealed_disk().await;
-            let (victim, bad) = (Victim::on(&disk), Arc::new(ReaderDisk(disk.clone(), Arc::default())));
+            let victim = Victim::on(&disk);
+            let bad = Arc::new(ReaderDisk(disk.clone(), Arc::default()));
             bad.1.lock().in_bad_block = Some(VICTIM);
             if passes {
                 // A rebuild must not make the gap permanent.
@@ -381,7 +386,8 @@ fn a_file_with_a_batch_that_nothing_lists_is_kept() {
         let victim = Victim::on(&disk);
         flip(&disk, &victim.file, BLOCK);
         disk.remove_file(&victim.directory).unwrap();
-        let (store, before) = (open(&disk, 2, &options(Sorting::ByLoad)), bytes(&disk, &victim.file));
+        let store = open(&disk, 2, &options(Sorting::ByLoad));
+        let before = bytes(&disk, &victim.file);
         assert_eq!(unreadable(&store).await, [(1, 2)]);
         sleep(LONG).await;
         check_moved(&store).await;

@@ -36,7 +36,8 @@ struct ReaderFile(Arc<dyn DiskFile>, Arc<Mutex<WalReads>>);
 
 impl Disk for ReaderDisk {
     fn open(&self, path: &Path, access: Access, kind: FileKind) -> io::Result<Arc<dyn DiskFile>> {
-        let (file, is_wal) = (self.0.open(path, access, kind)?, path.iter().any(|part| part == "wal"));
+        let file = self.0.open(path, access, kind)?;
+        let is_wal = path.iter().any(|part| part == "wal");
         let is_watched = is_wal || (self.1.lock().include_segments && path.iter().any(|part| part == "logs"));
         Ok(if is_watched { Arc::new(ReaderFile(file, self.1.clone())) } else { file })
     }
@@ -103,7 +104,8 @@ impl DiskFile for ReaderFile {
                 thread::sleep(Duration::from_secs(3));
             }
         }
-        let (len, bad) = (self.0.read_at(buf, at)?, self.1.lock().in_bad_block);
+        let len = self.0.read_at(buf, at)?;
+        let bad = self.1.lock().in_bad_block;
         if bad.is_some_and(|text| buf[..len].windows(text.len()).any(|it| it == text.as_bytes())) {
             return Err(io::Error::from_raw_os_error(libc::EIO));
         }

@@ -30,9 +30,11 @@ struct Written {
 impl Written {
     /// Appends small and large batches with times in no order, between those of another log.
     async fn append(&mut self, store: &mut Store, count: usize) {
-        let (log, other) = (store.log(1), store.log(2));
+        let log = store.log(1);
+        let other = store.log(2);
         for _ in 0..count {
-            let (mut builder, value) = (BatchBuilder::new(), vec![7; [10, 30, 9000][self.batches.len() % 3]]);
+            let mut builder = BatchBuilder::new();
+            let value = vec![7; [10, 30, 9000][self.batches.len() % 3]];
             for _ in 0..2 {
                 let time = 1000 + self.times.len() as i64 * 38 % 101;
                 builder
@@ -64,7 +66,8 @@ impl Written {
     }
 
     async fn check_fetch(&self, log: &Arc<LocalLog>, first: usize) {
-        let (mut bytes, mut next) = (Vec::new(), first);
+        let mut bytes = Vec::new();
+        let mut next = first;
         while next < self.batches.len() {
             let read =
                 log.clone().read(ReadRequest::new(Offset(2 * next as i64 + 1), 1 << 20)).await.unwrap();
@@ -77,7 +80,9 @@ impl Written {
     }
 
     async fn check_read_again(&self, log: &Arc<LocalLog>, first: usize, step: usize) {
-        let (all, origin, mut done) = (self.batches[first..].concat(), Offset(2 * first as i64), 0);
+        let all = self.batches[first..].concat();
+        let origin = Offset(2 * first as i64);
+        let mut done = 0;
         while done < all.len() {
             let read = log.clone().read_again(origin.into(), done as u64, step).await.unwrap();
             assert!((1..=step).contains(&read.len()) && all[done..].starts_with(&read), "{first}, {done}");
@@ -100,14 +105,15 @@ impl Written {
 
 /// Opens a store with the logs 1 to 16 on a [`ReaderDisk`].
 fn watched(disk: &SimDisk, options: &Options) -> (Store, Arc<Mutex<WalReads>>) {
-    let (known, reads) =
-        (KnownLogs { live: (1..=16).map(LogId).collect(), ..KnownLogs::default() }, Arc::default());
+    let known = KnownLogs { live: (1..=16).map(LogId).collect(), ..KnownLogs::default() };
+    let reads = Arc::default();
     let disk = Arc::new(ReaderDisk(disk.clone(), Arc::clone(&reads)));
     (Store::on(disk, Path::new(ROOT), &known, options).unwrap(), reads)
 }
 
 async fn filled(parts: &[Sorting]) -> (SimDisk, Written) {
-    let (disk, mut written) = (SimDisk::recording(Path::new(ROOT)), Written::default());
+    let disk = SimDisk::recording(Path::new(ROOT));
+    let mut written = Written::default();
     for sorting in parts {
         written.store(&disk, *sorting).await;
     }
@@ -208,7 +214,8 @@ fn neither_a_denied_read_nor_a_deletion_is_damage() {
 #[test]
 fn an_aborted_transaction_is_found_before_and_after_it_is_sorted() {
     simulated(async || {
-        let (disk, producer) = (SimDisk::recording(Path::new(ROOT)), ProducerInstance::new(5, 0));
+        let disk = SimDisk::recording(Path::new(ROOT));
+        let producer = ProducerInstance::new(5, 0);
         let mut store = open(&disk, 1, &options(Sorting::Never));
         let log = store.log(1);
         store.append(&log, transactions::batch(producer, 0)).await.unwrap();
@@ -238,7 +245,8 @@ fn only_readers_of_several_logs_load_whole_files() {
     simulated(async || {
         let options = Options { wal_file_bytes: 1 << 20, ..options(Sorting::Never) };
         let (mut store, reads) = watched(&SimDisk::recording(Path::new(ROOT)), &options);
-        let (logs, bytes) = (Vec::from_iter((1..=16).map(|id| store.log(id))), batch(&"v".repeat(16_000), 1));
+        let logs = Vec::from_iter((1..=16).map(|id| store.log(id)));
+        let bytes = batch(&"v".repeat(16_000), 1);
         for log in logs.iter().cycle().take(3 * 16) {
             store.append(log, bytes.clone()).await.unwrap();
         }
@@ -274,7 +282,8 @@ fn a_large_batch_is_not_verified_again_for_each_part() {
             // This disk cannot tell what is cached, so no range of a segment is trusted.
             let (store, reads) = watched(&disk, &options(sorting));
             reads.lock().include_segments = true;
-            let (log, mut all) = (store.log(1), Vec::new());
+            let log = store.log(1);
+            let mut all = Vec::new();
             while all.len() < bytes.len() {
                 all.extend(
                     log.clone().read_again(Offset(0).into(), all.len() as u64, 150_000).await.unwrap(),

@@ -84,7 +84,8 @@ fn ten_times_the_unsorted_records_cost_a_start_no_more_reads_and_a_log_no_more_m
     simulated(async || {
         let mut costs = Vec::new();
         for files in [3, 30] {
-            let (disk, options) = (SimDisk::recording(Path::new(ROOT)), options(Sorting::Never));
+            let disk = SimDisk::recording(Path::new(ROOT));
+            let options = options(Sorting::Never);
             let mut store = open(&disk, 1, &options);
             let logs = [store.log(1)];
             for _ in 0..files {

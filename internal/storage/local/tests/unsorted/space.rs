@@ -91,7 +91,8 @@ impl BusyStore {
         sleep(ROUND).await;
         let timestamp = self.timestamp.unwrap_or(SystemClock::new().wall());
         let [busy, quiet] = [BATCH_BYTES as usize - 75, 1].map(|len| {
-            let (mut builder, value) = (BatchBuilder::new(), vec![b'v'; len]);
+            let mut builder = BatchBuilder::new();
+            let value = vec![b'v'; len];
             builder
                 .push(&NewRecord { timestamp, key: Some(b"key"), value: Some(&value), headers: &[] })
                 .unwrap();
@@ -145,7 +146,8 @@ impl BusyStore {
     }
 
     async fn offsets(&self, log: usize) -> Vec<i64> {
-        let (mut found, mut next) = (Vec::new(), self.start(log));
+        let mut found = Vec::new();
+        let mut next = self.start(log);
         while next < self.logs[log].bounds().high_watermark.0 {
             found.extend(fixture::read(&self.logs[log], next, 1 << 20).await.unwrap());
             next = found.last().unwrap() + 1;

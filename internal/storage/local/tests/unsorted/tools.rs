@@ -68,7 +68,8 @@ fn dumped(dir: &Path) -> String {
 
 /// The content for an export or for `cluster import`.
 fn exported(dir: &Path) -> Content {
-    let (stored, mut content) = (StoredData::open(dir).unwrap(), Content::new());
+    let stored = StoredData::open(dir).unwrap();
+    let mut content = Content::new();
     for id in LOGS {
         let read = stored.read_log(id, &mut |batch| {
             if batch.header.record_count > 0 && !batch.header.is_control() {
@@ -122,7 +123,8 @@ impl Trial {
 
     /// The unsorted batches, each with the paths of its file and of its directory.
     fn batches(&self) -> Vec<(SealedBatch, PathBuf, PathBuf)> {
-        let (saved, dir) = (checkpoint(self.dir.path()).unwrap(), self.dir.path().join("wal"));
+        let saved = checkpoint(self.dir.path()).unwrap();
+        let dir = self.dir.path().join("wal");
         let sealed = SealedFiles::new(Arc::new(RealDisk::new(false)), dir.clone(), 4);
         sealed.set_list(&saved.sealed);
         let all = saved
@@ -141,11 +143,13 @@ impl Trial {
 
     /// Repairs the directory, which must lose exactly these batches, and may write at most `new_files` sealed files.
     fn repair(&mut self, lost: &[SealedBatch], new_files: usize) {
-        let (dir, wal_dir) = (self.dir.path(), self.dir.path().join("wal"));
+        let dir = self.dir.path();
+        let wal_dir = self.dir.path().join("wal");
         let inode = |path: &PathBuf| fs::metadata(path).unwrap().ino();
         let old = Vec::from_iter(fixture::contents(&wal_dir).keys().map(inode));
         let repair = Repair::plan(dir).unwrap();
-        let (text, mut listed) = (repair.to_string(), BTreeSet::new());
+        let text = repair.to_string();
+        let mut listed = BTreeSet::new();
         for line in text.lines().filter(|line| line.contains(" lost (")) {
             let numbers = Vec::from_iter(
                 line.split(|it: char| !it.is_ascii_digit()).filter_map(|it| it.parse::<i64>().ok()),
@@ -180,7 +184,8 @@ fn flip(path: &Path, at: u32) {
 #[tokio::test]
 async fn the_golden_directory_is_shown_read_copied_and_sorted() {
     assert_eq!(dumped(&golden("unsorted")), fs::read_to_string(golden("unsorted.txt")).unwrap());
-    let (trial, copies) = (Trial::new(), scratch_dir());
+    let trial = Trial::new();
+    let copies = scratch_dir();
     let summary = inspect::check(trial.dir.path(), &mut |_| {}).unwrap();
     assert_eq!((summary.unsorted, summary.unknown_files), (trial.batches().len() as u64, 0));
     (88..100).for_each(|offset| assert_eq!(trial.content[&(LOGS[1], offset)][16..], plain(offset)[16..]));
@@ -228,7 +233,8 @@ async fn a_missing_file_loses_only_its_batches_and_a_second_repair_nothing() {
 #[tokio::test]
 async fn a_directory_saves_the_batches_behind_damaged_headers() {
     let mut trial = Trial::new();
-    let ((_, file, _), (batch, other, _)) = (trial.find(1, 90), trial.find(1, 97));
+    let (_, file, _) = trial.find(1, 90);
+    let (batch, other, _) = trial.find(1, 97);
     flip(&file, 0);
     flip(&file, BLOCK as u32);
     assert_eq!(problems(trial.dir.path()), []);
@@ -265,9 +271,11 @@ async fn a_backup_is_whole_while_the_broker_seals_and_sorts() {
     for sorting in [Sorting::Never, Sorting::Random] {
         let trial = Trial::new();
         let (store, [log, ..]) = open(trial.dir.path(), sorting);
-        let (mut writer, mut end) = (Writer::new(&store), 100);
+        let mut writer = Writer::new(&store);
+        let mut end = 100;
         for _ in 0..sample_or_full(1, 4) {
-            let (copy, acknowledged) = (scratch_dir(), end);
+            let copy = scratch_dir();
+            let acknowledged = end;
             let [from, to] = [&trial.dir, &copy].map(|dir| dir.path().to_path_buf());
             let copying = thread::spawn(move || backup(&from, &to));
             while !copying.is_finished() {
@@ -290,7 +298,8 @@ fn lock_as_backup(dir: &Path) -> DirLock {
 #[tokio::test]
 async fn the_files_of_the_log_stay_until_a_slow_backup_ends() {
     let trial = Trial::new();
-    let (dir, lock) = (trial.dir.path(), lock_as_backup(trial.dir.path()));
+    let dir = trial.dir.path();
+    let lock = lock_as_backup(trial.dir.path());
     let sealed = Vec::from_iter(trial.batches().into_iter().flat_map(|it| [it.1, it.2]));
     let (store, [log, ..]) = open(dir, Sorting::ByLoad);
     let mut writer = Writer::new(&store);
@@ -318,7 +327,8 @@ async fn a_frozen_backup_stops_no_producer() {
     let _lock = lock_as_backup(trial.dir.path());
     let options = Options { wal_max: Some(512 << 10), ..super::options(Sorting::ByLoad) };
     let store = fixture::try_open_with(trial.dir.path(), &options).unwrap();
-    let (log, mut writer) = (store.open_log(LOGS[0], LogSettings::default()), Writer::new(&store));
+    let log = store.open_log(LOGS[0], LogSettings::default());
+    let mut writer = Writer::new(&store);
     for offset in 100..500 {
         assert_eq!(writer.write(&log, plain(offset)).await, Offset(offset));
     }
@@ -333,7 +343,8 @@ async fn write_another_unsorted_directory() {
     fs::create_dir(&dir).unwrap();
     fixture::copy(&golden("v6"), &dir);
     let (store, logs) = open(&dir, Sorting::Never);
-    let (mut writer, producer) = (Writer::new(&store), ProducerInstance::new(14, 0));
+    let mut writer = Writer::new(&store);
+    let producer = ProducerInstance::new(14, 0);
     transactions::mark(&store, &logs[2], ProducerInstance::new(13, 0), Outcome::Commit).await;
     for (round, outcome) in (0..4).zip([Outcome::Abort, Outcome::Commit].repeat(2)) {
         writer.write(&logs[2], transactions::batch(producer, round)).await;

@@ -163,8 +163,8 @@ impl QueueStore for MemoryGroups {
 
     async fn routes(&self) -> Result<Vec<RouteSummary>, StateStoreError> {
         let summary = |(row, records): (&RouteRow, &BTreeMap<_, PendingRecord>)| {
-            let (first_due, bytes) =
-                (records.values().next()?.due, records.values().map(|it| it.batch.len() as u64).sum());
+            let first_due = records.values().next()?.due;
+            let bytes = records.values().map(|it| it.batch.len() as u64).sum();
             Some(RouteSummary {
                 route: Route::from_row(row.clone()),
                 records: records.len() as u64,

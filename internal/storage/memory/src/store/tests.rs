@@ -96,8 +96,8 @@ fn nothing_is_there_before_the_commit() {
         let log = store.open_log(LogId(1), LogSettings::default());
         let (appender, mut deliveries) = store.appender();
         log.watch(appender.number());
-        let (first, second) =
-            (appender.append(log.clone(), batch(2)), appender.append(log.clone(), batch(1)));
+        let first = appender.append(log.clone(), batch(2));
+        let second = appender.append(log.clone(), batch(1));
         assert_eq!(deliver(&mut deliveries), []);
         assert_eq!(log.bounds().high_watermark, Offset(0));
         assert_eq!(store.waiting(), 2);

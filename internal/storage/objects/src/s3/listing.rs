@@ -116,7 +116,8 @@ impl Query<'_> {
         max_keys: Option<usize>,
         token: Option<String>,
     ) -> Result<Answer, StoreError> {
-        let (offset, page_token) = (offset.map(Into::into), token.clone());
+        let offset = offset.map(Into::into);
+        let page_token = token.clone();
         let options =
             PaginatedListOptions { offset, max_keys, page_token, ..PaginatedListOptions::default() };
         let page =

@@ -232,7 +232,8 @@ impl S3 {
 
     /// Finds the first checksum with which the store takes a test object, and refuses a damaged one.
     async fn find_checksum(&self) -> Result<Option<Checksum>, StoreError> {
-        let (right, wrong) = (vec![Bytes::from("test")], vec![Bytes::from("tost")]);
+        let right = vec![Bytes::from("test")];
+        let wrong = vec![Bytes::from("tost")];
         for checksum in Checksum::ALL {
             let put = async |pieces: &Vec<Bytes>| match self
                 .put_with(CHECKSUM_KEY, pieces.clone(), Some(checksum.header(&right)), PutMode::Overwrite)

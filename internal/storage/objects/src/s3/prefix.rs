@@ -53,7 +53,8 @@ impl Prefix {
         pieces: Vec<Bytes>,
         options: PutOptions,
     ) -> Result<(), StoreError> {
-        let (path, payload) = (self.path(key), PutPayload::from_iter(pieces));
+        let path = self.path(key);
+        let payload = PutPayload::from_iter(pieces);
         for _ in 0..THROTTLED_REPEATS {
             match store.put_opts(&path, payload.clone(), options.clone()).await {
                 Err(error) if is_throttled(&error) => sleep(THROTTLED_PAUSE).await,
@@ -95,8 +96,8 @@ impl Prefix {
             Ok(None) | Err(ObjectError::Missing(_)) => return Ok(None),
             Err(error) => return Err(error),
         };
-        let (tag, version) =
-            (download.meta.e_tag.clone(), download.meta.version.clone().filter(|it| it != "null"));
+        let tag = download.meta.e_tag.clone();
+        let version = download.meta.version.clone().filter(|it| it != "null");
         Ok(Some(Revision { bytes: receive(download, REVISION_BYTES_MAX).await?, tag, version }))
     }
 
@@ -162,8 +163,8 @@ impl Prefix {
 /// Reads the beginning of a download, up to this length.
 async fn receive(download: GetResult, len: usize) -> Result<Bytes, ObjectError> {
     let announced = download.range.end.saturating_sub(download.range.start);
-    let (mut bytes, mut pieces) =
-        (Vec::with_capacity(announced.min(len as u64) as usize), download.into_stream());
+    let mut bytes = Vec::with_capacity(announced.min(len as u64) as usize);
+    let mut pieces = download.into_stream();
     while let Some(piece) = pieces.try_next().await.map_err(failed)? {
         let space = len - bytes.len();
         bytes.extend_from_slice(&piece[..space.min(piece.len())]);

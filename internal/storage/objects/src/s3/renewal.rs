@@ -55,7 +55,8 @@ impl Renewals {
 
     /// Begins an attempt if one is due. Returns how long the caller should wait for it.
     fn begin(&self) -> Option<Duration> {
-        let (now, mut attempts) = (Instant::now(), self.0.lock());
+        let now = Instant::now();
+        let mut attempts = self.0.lock();
         attempts.next_at.is_none_or(|at| at <= now).then(|| {
             attempts.next_at = Some(now + RENEWAL_MAX + PAUSE);
             if attempts.failures == 0 { WAIT_MAX } else { Duration::ZERO }
@@ -81,7 +82,9 @@ impl<C: Send + Sync + 'static> CredentialProvider for Keeping<C> {
             return Ok(self.last.lock().insert(first).clone());
         };
         let Some(wait) = self.renewals.begin() else { return Ok(known) };
-        let (source, last, renewals) = (self.source.clone(), self.last.clone(), self.renewals.clone());
+        let source = self.source.clone();
+        let last = self.last.clone();
+        let renewals = self.renewals.clone();
         let renewal = tokio::spawn(async move {
             let renewed = match timeout(RENEWAL_MAX, source.get_credential()).await {
                 Ok(result) => result.map_err(|error| failed(error).to_string()),

@@ -82,7 +82,9 @@ fn put_file(db: &Connection, base: i64, file: &CatalogFile) -> Result<(), Reques
     let (log, number, suffix) = name.columns();
     let [id, len, generation, last_batch] =
         [id.0, *len, identity.generation, identity.last_batch].map(u64::cast_signed);
-    let (modified, newest, sample) = (modified.0, newest.0, identity.sample);
+    let modified = modified.0;
+    let newest = newest.0;
+    let sample = identity.sample;
     run(
         db,
         "INSERT OR REPLACE INTO bucket_files VALUES (?, ?, ?, ?, ?, NULL, ?, ?, ?, ?, ?, 0, ?, ?, ?, ?)",

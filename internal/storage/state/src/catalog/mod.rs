@@ -73,7 +73,8 @@ impl Catalog {
 
     /// All files: the sealed ones, and then the segments by log and offset.
     pub fn files(&self) -> impl Iterator<Item = io::Result<CatalogFile>> {
-        let (mut page, mut next) = (Vec::<CatalogFile>::new().into_iter(), Some((0, 0, "")));
+        let mut page = Vec::<CatalogFile>::new().into_iter();
+        let mut next = Some((0, 0, ""));
         iter::from_fn(move || {
             if page.len() == 0 {
                 let after = next.take()?;

@@ -30,11 +30,13 @@ pub(super) fn pieces(
         "SELECT claim, object, position, len, at, crc FROM bucket_pieces WHERE file = ?1 AND until IS NULL AND position >=
         (SELECT max(position) FROM bucket_pieces WHERE file = ?1 AND until IS NULL AND position <= ?2) ORDER BY position",
     )?;
-    let (mut rows, mut pieces) = (select.query([file.0, from].map(u64::cast_signed))?, Vec::new());
+    let mut rows = select.query([file.0, from].map(u64::cast_signed))?;
+    let mut pieces = Vec::new();
     while pieces.len() < max
         && let Some(row) = rows.next()?
     {
-        let (position, len) = (number(row, 2)?, number(row, 3)?);
+        let position = number(row, 2)?;
+        let len = number(row, 3)?;
         if !(position..position + len).contains(&from) {
             break;
         }

@@ -212,7 +212,8 @@ impl CatalogFile {
             FileName::Sealed(_) => 0..self.len.min(BLOCK as u64),
             FileName::Directory(_) => 0..self.len,
         };
-        let (mut block, mut crc) = ([0; BLOCK], 0u32);
+        let mut block = [0; BLOCK];
+        let mut crc = 0u32;
         for at in range.clone().step_by(BLOCK) {
             let read = read_around_bad_blocks(local, &mut block[..BLOCK.min((range.end - at) as usize)], at)?;
             // All blocks that end with their own CRC would give the same result.

@@ -90,7 +90,8 @@ fn integrity(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
 fn foreign_keys(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
     let mut check = db.prepare("PRAGMA foreign_key_check")?;
     let orphan = |row: &rusqlite::Row<'_>| {
-        let (table, parent): (String, String) = (row.get(0)?, row.get(2)?);
+        let table: String = row.get(0)?;
+        let parent: String = row.get(2)?;
         Ok(harmful(format!("a row of table {table} refers to a missing row of table {parent}")))
     };
     Ok(check.query_map([], orphan)?.collect::<Result<_, _>>()?)
@@ -134,7 +135,8 @@ fn members(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
          (SELECT 1 FROM groups WHERE number = group_number AND kind IS NOT NULL) GROUP BY group_number",
     )?;
     let problem = |row: &rusqlite::Row<'_>| {
-        let (group, count): (i64, i64) = (row.get(0)?, row.get(1)?);
+        let group: i64 = row.get(0)?;
+        let count: i64 = row.get(1)?;
         Ok(unused(format!(
             "table group_members has {count} rows of group {group}, which is missing from table groups"
         )))
@@ -151,7 +153,8 @@ fn offsets(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
     )?;
     let mut rows = select.query([])?;
     while let Some(row) = rows.next()? {
-        let (group, count): (i64, i64) = (row.get(0)?, row.get(1)?);
+        let group: i64 = row.get(0)?;
+        let count: i64 = row.get(1)?;
         problems.push(unused(format!(
             "table group_offsets has {count} rows of group {group}, which is missing from table groups"
         )));
@@ -163,8 +166,10 @@ fn offsets(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
     )?;
     let mut rows = select.query([])?;
     while let Some(row) = rows.next()? {
-        let (number, count): (i64, i64) = (row.get(0)?, row.get(1)?);
-        let (least, greatest): (i64, i64) = (row.get(2)?, row.get(3)?);
+        let number: i64 = row.get(0)?;
+        let count: i64 = row.get(1)?;
+        let least: i64 = row.get(2)?;
+        let greatest: i64 = row.get(3)?;
         if let Some(partition) = [least, greatest].into_iter().find(|number| !is_partition(*number)) {
             problems.push(harmful(format!("a row of table group_offsets has partition {partition}")));
             continue;
@@ -246,7 +251,8 @@ fn queues(db: &Connection) -> Result<Vec<StateProblem>, RequestError> {
         let what = format!("table {table} has {count} rows {what}");
         problems.extend((count > 0).then_some(StateProblem { what, is_unused }));
     }
-    let (mut select, mut damaged) = (db.prepare("SELECT batch FROM forwards")?, 0);
+    let mut select = db.prepare("SELECT batch FROM forwards")?;
+    let mut damaged = 0;
     for batch in select.query_map([], |row| row.get::<_, Vec<u8>>(0))? {
         damaged += u64::from(!RecordBatch::parse(batch?.into()).is_ok_and(|it| it.check_crc().is_ok()));
     }

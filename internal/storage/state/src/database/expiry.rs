@@ -30,7 +30,8 @@ pub(super) fn find(
     )?;
     let after = after.unwrap_or_default();
     let mut rows = select.query(params![after, expiry.now.0, expiry.cutoff().0, limit(max)])?;
-    let (mut found, mut looked_at) = (ExpiringGroups::default(), 0);
+    let mut found = ExpiringGroups::default();
+    let mut looked_at = 0;
     while let Some(row) = rows.next()? {
         looked_at += 1;
         let has_expired = row.get(1)?;
@@ -77,7 +78,8 @@ pub(super) fn expire(
     let mut rows = select.query(params![group, expiry.now.0, expiry.cutoff().0, empty_since])?;
     while let Some(row) = rows.next()? {
         let key = OffsetKey { topic: TopicId(row.get(0)?), partition: PartitionIndex(row.get(1)?) };
-        let (row_key, committed_at) = ((group, row.get(2)?, key.partition), TimestampMs(row.get(3)?));
+        let row_key = (group, row.get(2)?, key.partition);
+        let committed_at = TimestampMs(row.get(3)?);
         let expires_at = row.get::<_, Option<i64>>(4)?.map(TimestampMs);
         let counts_from_commit = empty_since.is_none() || expires_at.is_some();
         if topics.as_ref().is_some_and(|topics| !topics.contains(&&key.topic))

@@ -123,7 +123,8 @@ pub(super) fn load_one(db: &Connection, group: &str) -> Result<Option<StoredGrou
     )?;
     let mut rows = select.query([group])?;
     let Some(row) = rows.next()? else { return Ok(None) };
-    let (group, number) = (group_row(row)?, row.get::<_, i64>(6)?);
+    let group = group_row(row)?;
+    let number = row.get::<_, i64>(6)?;
     let mut select = db.prepare_cached(
         "SELECT member_id, instance_id, client_id, client_host, state FROM group_members
          WHERE group_number = ?1 ORDER BY member_id",
@@ -171,7 +172,8 @@ pub(super) fn list_of_topic(
 fn listings(mut rows: Rows<'_>) -> Result<Vec<GroupListing>, RequestError> {
     let mut groups = Vec::new();
     while let Some(row) = rows.next()? {
-        let (kind, protocol_type): (Option<String>, String) = (row.get(1)?, row.get(2)?);
+        let kind: Option<String> = row.get(1)?;
+        let protocol_type: String = row.get(2)?;
         groups.push(GroupListing {
             id: row.get(0)?,
             kind: kind.map(|kind| kind_of(&kind, &protocol_type)).transpose()?,

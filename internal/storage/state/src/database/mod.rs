@@ -186,13 +186,15 @@ impl StateDb {
         faults: FaultHandler,
         space: Arc<dyn DiskReserve>,
     ) -> Result<Self, StateError> {
-        let (second, third) = (open_second(path)?, open_reader(path)?);
+        let second = open_second(path)?;
+        let third = open_reader(path)?;
         file.share_ledger(&second);
         file.share_ledger(&third);
         let scrubber = file.ledger.clone().map(|ledger| PageScrubber::new(path, ledger)).transpose();
         let scrubber = scrubber.map_err(|error| StateError::io(path, error))?;
         let versions = file.ledger.clone().map(|ledger| PageVersions { path: path.into(), ledger });
-        let (mark, why_no_checksums) = (file.mark.clone(), file.why_no_checksums.clone());
+        let mark = file.mark.clone();
+        let why_no_checksums = file.why_no_checksums.clone();
         let faults = Faults::new(faults);
         let (jobs, queue) = mpsc::channel();
         let (reads, read_queue) = mpsc::channel();

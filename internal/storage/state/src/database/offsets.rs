@@ -80,9 +80,11 @@ pub(super) fn rewind(db: &Connection, ends: &HashMap<LogId, Offset>) -> Result<u
              CROSS JOIN offset_topics ON number = topic_number
              CROSS JOIN partitions ON topic = id AND partitions.partition_index = own.partition_index"
         ))?;
-        let (mut rows, mut ahead) = (select.query([])?, Vec::<[i64; 4]>::new());
+        let mut rows = select.query([])?;
+        let mut ahead = Vec::<[i64; 4]>::new();
         while let Some(row) = rows.next()? {
-            let (offset, log) = (Offset(row.get(3)?), LogId(row.get::<_, i64>(4)?.cast_unsigned()));
+            let offset = Offset(row.get(3)?);
+            let log = LogId(row.get::<_, i64>(4)?.cast_unsigned());
             if let Some(end) = ends.get(&log).filter(|end| **end < offset) {
                 ahead.push([row.get(0)?, row.get(1)?, row.get(2)?, end.0]);
             }
@@ -111,7 +113,8 @@ pub(super) fn read(
         "SELECT offset, leader_epoch, metadata, committed_at, expires_at FROM group_offsets
          WHERE group_number = ?1 AND topic_number = ?2 AND partition_index = ?3",
     )?;
-    let (mut last, mut topic): (Option<TopicId>, Option<(i64, Arc<str>)>) = (None, None);
+    let mut last: Option<TopicId> = None;
+    let mut topic: Option<(i64, Arc<str>)> = None;
     let mut found = Vec::new();
     for key in keys {
         if last != Some(key.topic) {
@@ -149,7 +152,8 @@ pub(super) fn page(
     let mut rows = select.query(params![group, from.0, from.1, limit(max.saturating_add(1))])?;
     let mut topic: Option<(i64, OffsetTopic)> = None;
     while let Some(row) = rows.next()? {
-        let (number, partition): (i64, i32) = (row.get(0)?, row.get(1)?);
+        let number: i64 = row.get(0)?;
+        let partition: i32 = row.get(1)?;
         let partition = PartitionIndex(partition);
         if page.rows.len() == max {
             let topic = u128::try_from(number).unwrap_or_default();

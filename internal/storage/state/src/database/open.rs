@@ -317,7 +317,8 @@ mod tests {
     fn a_second_connection_syncs_by_default() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("state.db");
-        let (_first, second) = (WritableDb::open(&path).unwrap(), open_second(&path).unwrap());
+        let _first = WritableDb::open(&path).unwrap();
+        let second = open_second(&path).unwrap();
         assert_eq!(second.pragma_query_value(None, "synchronous", |row| row.get(0)), Ok(2));
     }
 }

@@ -157,7 +157,8 @@ fn remove(db: &Connection, route: &RouteRow, numbers: &[i64]) -> Result<usize, R
     let Some(route_number) = number_of(db, route)? else { return Ok(0) };
     let mut delete =
         db.prepare_cached("DELETE FROM forwards WHERE number = ?1 AND lane = ?2 RETURNING length(batch)")?;
-    let (mut records, mut bytes) = (0, 0);
+    let mut records = 0;
+    let mut bytes = 0;
     for number in numbers {
         for length in delete.query_map([*number, route_number], |row| row.get::<_, i64>(0))? {
             (records, bytes) = (records + 1, bytes + length?);
@@ -224,7 +225,8 @@ pub(super) fn pending_records_after(
 }
 
 fn first_records(mut rows: Rows<'_>, bytes_max: usize) -> Result<Vec<(i64, PendingRecord)>, RequestError> {
-    let (mut found, mut bytes) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut bytes = 0;
     while found.len() < PENDING_RECORDS_MAX
         && bytes <= bytes_max
         && let Some(row) = rows.next()?

@@ -125,7 +125,8 @@ impl GroupStore for StateDb {
 #[async_trait]
 impl OffsetStore for StateDb {
     fn commit_offsets(&self, group: &str, offsets: Vec<OffsetRow>) -> BoxFuture<Result<(), StateStoreError>> {
-        let (group, repeats) = (group.to_owned(), self.repeats.clone());
+        let group = group.to_owned();
+        let repeats = self.repeats.clone();
         // A repeat also goes through the writer, because the commit that it repeats may not be durable yet.
         Box::pin(self.request(move |db| offsets::commit(db, &repeats, &group, &offsets)))
     }
@@ -135,7 +136,8 @@ impl OffsetStore for StateDb {
         group: &str,
         keys: Vec<OffsetKey>,
     ) -> Result<Vec<OffsetRow>, StateStoreError> {
-        let (group, repeats) = (group.to_owned(), self.repeats.clone());
+        let group = group.to_owned();
+        let repeats = self.repeats.clone();
         self.read(move |db| offsets::read(db, &repeats, &group, &keys)).await
     }
 
@@ -145,7 +147,8 @@ impl OffsetStore for StateDb {
         from: Option<OffsetCursor>,
         max: usize,
     ) -> Result<OffsetPage, StateStoreError> {
-        let (group, repeats) = (group.to_owned(), self.repeats.clone());
+        let group = group.to_owned();
+        let repeats = self.repeats.clone();
         self.read(move |db| offsets::page(db, &repeats, &group, from, max)).await
     }
 
@@ -195,7 +198,8 @@ impl OffsetStore for StateDb {
         expiry: Expiry,
         max: usize,
     ) -> BoxFuture<Result<Expired, StateStoreError>> {
-        let (group, repeats) = (group.to_owned(), self.repeats.clone());
+        let group = group.to_owned();
+        let repeats = self.repeats.clone();
         Box::pin(self.delete(move |db| expiry::expire(db, &repeats, &group, &which, expiry, max)))
     }
 }

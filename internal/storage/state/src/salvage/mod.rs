@@ -106,8 +106,9 @@ impl Salvage {
                 .map_err(|error| StateError::io(&dir.join(ACCESS_FILE), error))?;
         }
         // With a higher number, the old file counts as outdated if somebody puts it back.
-        let (path, mark, commits) =
-            (new.join(STATE_FILE), new.join(STATE_MARK), self.commits.saturating_add(1));
+        let path = new.join(STATE_FILE);
+        let mark = new.join(STATE_MARK);
+        let commits = self.commits.saturating_add(1);
         write_with_trailer(&self.state.db, &path, commits)?;
         Watermark::store(&real_disk(), &mark, commits).map_err(|error| StateError::io(&mark, error))?;
         write_topic_list(&path, new)
@@ -136,7 +137,8 @@ impl Salvage {
             .zip(list.facts.cluster_id.as_ref())
             .is_some_and(|(own, listed)| own != *listed)
         {
-            (db, losses.is_outdated) = (empty_database()?, true);
+            db = empty_database()?;
+            losses.is_outdated = true;
         }
         match crate::database::next_producer_id(&db).and_then(|_| next_log_id(&db)) {
             Ok(next) => losses.is_outdated |= next.cast_unsigned() < topics::next_log(list, found).0,

@@ -55,8 +55,8 @@ impl Pages {
         let has_gap =
             open(&beside(path, "-wal")?)?.map_or(Ok(false), |file| pages.add_journal(&file, mark))?;
         let newest = pages.locations.values().filter_map(|location| Some(location.trailer?.commit)).max();
-        (pages.has_trailers, pages.commits) =
-            (newest.is_some(), pages.commits.max(mark).max(newest.unwrap_or(0)));
+        pages.has_trailers = newest.is_some();
+        pages.commits = pages.commits.max(mark).max(newest.unwrap_or(0));
         let is_exact = pages.check_sum();
         pages.is_outdated = pages.locations.is_empty()
             || pages.trailer(1).map(|trailer| trailer.commit).or(newest).unwrap_or(0)
@@ -128,7 +128,8 @@ impl Pages {
     /// Forgets the pages beyond the end of the database, and returns whether the others are those of one commit. `None` if a page
     /// has no intact trailer.
     fn check_sum(&mut self) -> Option<bool> {
-        let (first, count) = (self.trailer(1)?, number_at(&self.get(1)?, 28, 4)? as u32);
+        let first = self.trailer(1)?;
+        let count = number_at(&self.get(1)?, 28, 4)? as u32;
         // These may be all that is left of later commits.
         self.locations.retain(|number, location| {
             *number <= count || location.trailer.is_some_and(|it| it.commit > first.commit)

@@ -40,7 +40,8 @@ pub(super) fn restrict_access(
     list: &TopicList,
     losses: &mut Losses,
 ) -> Result<(), RequestError> {
-    let (stored, is_unknown) = (listing::facts(db)?, !losses.has_whole_list);
+    let stored = listing::facts(db)?;
+    let is_unknown = !losses.has_whole_list;
     losses.lacks_users =
         losses.affects(&["users"]) && (is_unknown || stored.has_users || list.facts.has_users);
     if losses.is_outdated {

@@ -90,7 +90,8 @@ impl Table {
 
 /// Fills the empty tables of `db`, and notes which of them may lack rows.
 pub(super) fn copy(pages: &Pages, db: &Connection, losses: &mut Losses) -> rusqlite::Result<()> {
-    let (tables, mut trees) = (Table::all(db)?, Trees::new(pages));
+    let tables = Table::all(db)?;
+    let mut trees = Trees::new(pages);
     let (roots, has_all_roots) = roots(pages, &mut trees)?;
     losses.has_bad_page |= !has_all_roots;
     for table in &tables {
@@ -153,7 +154,8 @@ fn copy_tree(
     losses: &mut Losses,
 ) -> rusqlite::Result<bool> {
     // Each gap has the first columns of the rows before and after it.
-    let (mut gaps, mut last) = (Vec::<[i64; 2]>::new(), i64::MIN);
+    let mut gaps = Vec::<[i64; 2]>::new();
+    let mut last = i64::MIN;
     trees.walk(root, &mut |row| {
         let key = if let Some(Value::Integer(key)) = row.as_ref().and_then(|it| it.values.first()) {
             *key
@@ -178,7 +180,8 @@ fn copy_tree(
 
 /// The root page of each table and index, and whether this list is certainly complete.
 fn roots(pages: &Pages, trees: &mut Trees<'_>) -> rusqlite::Result<(BTreeMap<String, u32>, bool)> {
-    let (mut roots, mut is_whole) = (BTreeMap::new(), true);
+    let mut roots = BTreeMap::new();
+    let mut is_whole = true;
     let mut add = |row: Option<Row>| match row.as_ref().map(|row| &row.values[..]) {
         Some(
             [

@@ -143,7 +143,8 @@ impl NewTopics<'_> {
 
     /// Stores a topic with those of its logs that have no other topic.
     fn add_live(&mut self, id: TopicId, topic: &ListedTopic) -> Result<(), RequestError> {
-        let (mut logs, fillable) = (Vec::new(), self.fillable);
+        let mut logs = Vec::new();
+        let fillable = self.fillable;
         let mut by_index = Vec::from_iter(topic.logs.iter());
         by_index.sort_by_key(|(_, index)| **index);
         for (log, index) in by_index {
@@ -153,7 +154,8 @@ impl NewTopics<'_> {
                 let new = (self.next..).take(gap).map(LogId);
                 self.losses.new_logs.extend(new.clone());
                 logs.extend(new.chain([*log]));
-                (self.next, self.fillable) = (self.next + gap as u64, self.fillable - gap);
+                self.next += gap as u64;
+                self.fillable -= gap;
             }
         }
         if logs.is_empty() || self.fillable < fillable {
@@ -172,7 +174,8 @@ impl NewTopics<'_> {
     }
 
     fn insert(&self, id: TopicId, name: String, logs: Vec<LogId>) -> Result<(), RequestError> {
-        let (settings, state) = (BTreeMap::new(), TopicState::Live);
+        let settings = BTreeMap::new();
+        let state = TopicState::Live;
         topics::insert(self.db, &TopicRow { id, name, logs, settings, replicas: None, state })
     }
 }

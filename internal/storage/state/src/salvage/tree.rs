@@ -90,7 +90,8 @@ impl<'a> Trees<'a> {
             13 => (true, true),
             _ => return None,
         };
-        let (cells, pointers) = (number_at(page, start + 3, 2)?, start + if is_leaf { 8 } else { 12 });
+        let cells = number_at(page, start + 3, 2)?;
+        let pointers = start + if is_leaf { 8 } else { 12 };
         let mut items = Vec::new();
         for index in 0..cells {
             let at = number_at(page, pointers + 2 * index, 2).filter(|at| *at >= pointers + 2 * cells)?;
@@ -117,7 +118,8 @@ impl<'a> Trees<'a> {
 
     /// Joins the `local` bytes in the cell with those in its overflow pages.
     fn payload(&mut self, cell: &[u8], len: usize, local: usize) -> Option<Vec<u8>> {
-        let (mut payload, mut next) = (cell.get(..local)?.to_vec(), number_at(cell, local, 4));
+        let mut payload = cell.get(..local)?.to_vec();
+        let mut next = number_at(cell, local, 4);
         while payload.len() < len {
             let page = self.take(next? as u32)?;
             payload.extend_from_slice(page.get(4..)?);

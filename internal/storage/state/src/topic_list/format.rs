@@ -57,7 +57,8 @@ impl Facts {
 impl TopicList {
     /// Reads the intact lines.
     pub fn parse(bytes: &[u8]) -> Self {
-        let (mut list, mut is_intact) = (Self::default(), true);
+        let mut list = Self::default();
+        let mut is_intact = true;
         for line in lines(bytes) {
             is_intact &= list.add_line(line).is_some();
         }

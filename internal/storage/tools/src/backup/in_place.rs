@@ -29,7 +29,8 @@ pub fn restore_in_place(dir: &Path, now: TimestampMs) -> Result<(), BackupError>
 
 /// Like [`restore_in_place`], for a caller that holds the directory's lock.
 pub fn restore_locked(dir: &Path, now: TimestampMs) -> Result<(), BackupError> {
-    let (disk, state): (Arc<dyn Disk>, _) = (Arc::new(ReadOnlyDisk::new()), dir.join(STATE_FILE));
+    let disk: Arc<dyn Disk> = Arc::new(ReadOnlyDisk::new());
+    let state = dir.join(STATE_FILE);
     check_no_repair(&*disk, dir)?;
     // This comes first, because each commit changes the times of files.
     let note = RestoreNote::of_idle(&*disk, dir)?;

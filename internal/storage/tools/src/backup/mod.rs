@@ -311,7 +311,8 @@ impl Backup<'_> {
 
     /// A start estimates the last known time if the original's cannot be read.
     fn copy_clock_file(&self) -> Result<(), BackupError> {
-        let (path, mut bytes) = (self.target.join(CLOCK_FILE), [0; STORED_TIME_BYTES]);
+        let path = self.target.join(CLOCK_FILE);
+        let mut bytes = [0; STORED_TIME_BYTES];
         match File::open(self.data.join(CLOCK_FILE)).and_then(|mut file| file.read_exact(&mut bytes)) {
             Ok(()) => private_file()
                 .create_new(true)
@@ -365,7 +366,8 @@ fn known(state: &Path) -> Result<KnownLogs, BackupError> {
 
 /// Whether `path`, which may not exist yet, lies in the directory `dir`.
 fn lies_in(path: &Path, dir: &Path) -> io::Result<bool> {
-    let (path, dir) = (path::absolute(path)?, fs::canonicalize(dir)?);
+    let path = path::absolute(path)?;
+    let dir = fs::canonicalize(dir)?;
     let existing = path.ancestors().find_map(|ancestor| fs::canonicalize(ancestor).ok());
     Ok(existing.is_some_and(|existing| existing.starts_with(dir)))
 }

@@ -109,7 +109,8 @@ mod tests {
 
     #[test]
     fn a_note_survives_as_text_and_never_calls_an_unknown_age_zero() {
-        let (point, newer) = (Some(TimestampMs(1_800_000_000_000)), Some("a = b".into()));
+        let point = Some(TimestampMs(1_800_000_000_000));
+        let newer = Some("a = b".into());
         let note = RestoreNote {
             point,
             is_estimate: true,

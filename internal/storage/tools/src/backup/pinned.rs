@@ -121,7 +121,8 @@ pub(super) fn pin(
     last: Offset,
 ) -> Result<PinnedLog, BackupError> {
     undisturbed(dir, || {
-        let (paths, mut pinned) = (paths_until(disk, dir, last)?, PinnedLog::new());
+        let paths = paths_until(disk, dir, last)?;
+        let mut pinned = PinnedLog::new();
         // Retention removes the `.log` file first.
         for (base, parts) in paths.iter().skip_while(|(_, parts)| !parts.contains_key(&Part::Log)) {
             let files = parts.iter().map(|(part, path)| open.pin(*part, path));

@@ -72,11 +72,13 @@ impl Backup<'_> {
         known: &KnownLogs,
         mut pinned: HashMap<LogId, PinnedLog>,
     ) -> Result<bool, BackupError> {
-        let (mut is_whole, mut damaged) = (true, Vec::new());
+        let mut is_whole = true;
+        let mut damaged = Vec::new();
         for (id, log) in checkpoint.logs.iter().filter(|(id, _)| known.live.contains(id)) {
             if !self.copy_log(*id, log, pinned.remove(id).unwrap_or_default())? {
                 is_whole = false;
-                let ([from, to], last) = (self.dirs(*id), log.active.map_or(log.log_start, |it| it.base));
+                let [from, to] = self.dirs(*id);
+                let last = log.active.map_or(log.log_start, |it| it.base);
                 let files = pinned::identities(self.disk.as_ref(), &from, last)?;
                 damaged.extend(self.persists((id, log.log_start, last, files)).then_some(to));
             }
@@ -110,7 +112,8 @@ impl Backup<'_> {
         fs::create_dir_all(to).map_err(failed(to))?;
         let is_pinned = !pinned.is_empty();
         let mut is_whole = pinned.get(&active.base).is_none_or(|it| it.version().is_none());
-        let (mut left, mut cut_short) = (BTreeSet::from_iter(pinned.keys().copied()), Vec::new());
+        let mut left = BTreeSet::from_iter(pinned.keys().copied());
+        let mut cut_short = Vec::new();
         for (base, segment) in pinned {
             is_whole &= self.copy_pinned(id, log, base, segment)?;
         }
@@ -143,7 +146,8 @@ impl Backup<'_> {
         base: Offset,
         mut segment: PinnedSegment,
     ) -> Result<bool, BackupError> {
-        let ([from, to], version) = (self.dirs(id), segment.version());
+        let [from, to] = self.dirs(id);
+        let version = segment.version();
         if version.is_some_and(|it| self.cleaned.entry(id).or_default().insert(base, it) != version) {
             remove_segment(&to, base)?;
         }
@@ -154,7 +158,8 @@ impl Backup<'_> {
                 is_whole &= !is_needed(part);
                 continue;
             };
-            let (copy, there) = (to.join(&name), pinned.about.len());
+            let copy = to.join(&name);
+            let there = pinned.about.len();
             let len = len.filter(|len| is_needed(part) || *len < there).unwrap_or(there);
             // Most files were copied ahead, so it does not matter if the broker has replaced them since.
             if !pinned.is_open() && fs::metadata(&copy).is_ok_and(|copy| copy.len() == len) {

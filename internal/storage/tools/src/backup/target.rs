@@ -76,7 +76,9 @@ pub fn complete(disk: &dyn Disk, target: &Path) -> Result<u64, BackupError> {
 
 /// The directories of a copy, parents first, and its files.
 pub fn contents(disk: &dyn Disk, target: &Path) -> io::Result<(Vec<PathBuf>, Vec<PathBuf>)> {
-    let (mut dirs, mut files, mut listed) = (vec![target.to_path_buf()], Vec::new(), 0);
+    let mut dirs = vec![target.to_path_buf()];
+    let mut files = Vec::new();
+    let mut listed = 0;
     while let Some(dir) = dirs.get(listed).cloned() {
         let has_logs = dir == target.join("logs");
         for name in disk.list(&dir)?.iter().filter(|name| !name.ends_with("lost+found")) {

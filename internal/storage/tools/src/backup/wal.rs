@@ -56,7 +56,8 @@ impl Backup<'_> {
     ) -> Result<Option<CopiedWal>, BackupError> {
         self.keep_only_sealed(&checkpoint.sealed)?;
         let mark = self.read_mark(WAL_MARK)?;
-        let (replay_from, has_crashed) = (checkpoint.replay_from, !checkpoint.clean && !self.is_in_use);
+        let replay_from = checkpoint.replay_from;
+        let has_crashed = !checkpoint.clean && !self.is_in_use;
         let mut files = LiveFiles::new([self.data, self.target].map(|root| root.join("wal")), &checkpoint);
         let mut wal = CopiedWal {
             checkpoint,
@@ -97,7 +98,8 @@ impl CopiedWal {
         snapshot: &mut dyn FnMut() -> Result<(), BackupError>,
         has_crashed: bool,
     ) -> Result<FileCopy, Stop> {
-        let (mut file, mut skipped) = (files.begin(files.first)?, Vec::new());
+        let mut file = files.begin(files.first)?;
+        let mut skipped = Vec::new();
         let limit = files.newest().saturating_add(CHASED_FILES_MAX);
         for discarded in 0.. {
             if discarded == SNAPSHOTS || files.newest() > limit {

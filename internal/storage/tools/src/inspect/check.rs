@@ -157,11 +157,13 @@ impl Check<'_> {
             Err(error) => return Err(error.into()),
         };
         self.summary.remote_files = remote.files.len() as u64;
-        (self.disk, self.remote) = (remote.shown_on(self.disk.clone()), remote);
+        self.disk = remote.shown_on(self.disk.clone());
+        self.remote = remote;
         self.summary.groups = groups;
         self.summary.topics =
             contents.topics.iter().filter(|topic| topic.state == TopicState::Live).count() as u64;
-        let (mut intervals, mut names) = (BTreeMap::new(), BTreeMap::new());
+        let mut intervals = BTreeMap::new();
+        let mut names = BTreeMap::new();
         for topic in &contents.topics {
             let interval = topic.settings.get("index.interval.bytes").and_then(|bytes| bytes.parse().ok());
             let interval = interval.unwrap_or(u64::from(LogSettings::default().index_interval_bytes));
@@ -187,7 +189,8 @@ impl Check<'_> {
         state: Option<&ExpectedLogs>,
         parts: &DataDirParts,
     ) -> Result<Option<BTreeMap<LogId, LogView>>, InspectError> {
-        let (wal_dir, checkpoint_dir) = (self.dir.join("wal"), self.dir.join("checkpoint"));
+        let wal_dir = self.dir.join("wal");
+        let checkpoint_dir = self.dir.join("checkpoint");
         for dir in &parts.missing {
             self.refuses(dir, None, format!("it is missing or empty; {RESTORE_ALL}"));
         }

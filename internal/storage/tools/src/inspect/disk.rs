@@ -34,7 +34,8 @@ impl ReadOnlyDisk {
 
     /// Shows a data directory as if a start had finished or discarded the interrupted swaps of compaction.
     pub(crate) fn after_swaps(root: &Path) -> Result<Self, InspectError> {
-        let (mut disk, logs) = (Self::new(), root.join("logs"));
+        let mut disk = Self::new();
+        let logs = root.join("logs");
         let ids = if logs.is_dir() { disk.list(&logs).map_err(unreadable(&logs))? } else { Vec::new() };
         let dirs = ids.iter().filter(|id| parse_dir_name(id).is_some()).map(|id| logs.join(id));
         for dir in dirs.filter(|dir| dir.is_dir()) {

@@ -50,11 +50,13 @@ fn refusal(target: &Path, bytes: u64, (free, size): (u64, u64), percent: u8) -> 
 }
 
 fn warning(target: &Path, bytes: u64, (free, size): (u64, u64), limit: Option<u8>) -> Option<String> {
-    let (left, percent) = (free.saturating_sub(bytes), limit.unwrap_or(USUAL_PERCENT));
+    let left = free.saturating_sub(bytes);
+    let percent = limit.unwrap_or(USUAL_PERCENT);
     // If a disk is above the usual limit already, nothing suggests that it has one.
     let is_normal = limit.is_none() && left > 0 && reaches_disk_limit((free, size), percent);
     (reaches_disk_limit((left, size), percent) && !is_normal).then(|| {
-        let (mib, used) = (bytes.div_ceil(1 << 20), used_percent(left, size));
+        let mib = bytes.div_ceil(1 << 20);
+        let used = used_percent(left, size);
         let when = if used >= FULL_PERCENT { "at once or within an hour" } else { "an hour later" };
         let cause =
             if bytes == 0 { "the copy has filled".into() } else { format!("up to {mib} MiB will fill") };

@@ -253,8 +253,8 @@ impl Dump<'_> {
 
     fn log(&mut self, path: &Path) -> Result<(), InspectError> {
         let file = self.disk.open(path, Access::Read, FileKind::Cached).map_err(unreadable(path))?;
-        let (is_active, len) =
-            (LazyCell::new(|| is_active_in_broker(path)), file.len().map_err(unreadable(path))?);
+        let is_active = LazyCell::new(|| is_active_in_broker(path));
+        let len = file.len().map_err(unreadable(path))?;
         self.line(format_args!("{}: segment, {len} bytes", path.display()))?;
         let is_cleaned = path.extension().is_some_and(|it| it == "new")
             || ["swap", Part::Cleaned.suffix()].iter().any(|it| path.with_extension(it).exists());
@@ -266,8 +266,8 @@ impl Dump<'_> {
                     if header.is_control() {
                         file.read_at(&mut marker, at).map_err(unreadable(path))?;
                     }
-                    let (batch, outcome) =
-                        (show::Batch(&header), show::outcome(Outcome::of(&header, &marker)));
+                    let batch = show::Batch(&header);
+                    let outcome = show::outcome(Outcome::of(&header, &marker));
                     self.line(format_args!(
                         "  batch position={at} {batch}{outcome} {}",
                         show::BatchFault(fault)
@@ -340,7 +340,8 @@ impl Dump<'_> {
             "{shown}: write-ahead log, sequence={} first_lsn={} size={} salt={:016x}, {len} bytes",
             header.sequence, header.first_lsn, header.file_len, header.salt
         ))?;
-        let (mut at, mut lsn) = (BLOCK, header.first_lsn);
+        let mut at = BLOCK;
+        let mut lsn = header.first_lsn;
         while let Some(record) = read_record(bytes.get(at..).unwrap_or_default(), &header, lsn) {
             let entries = record.entries.len();
             self.line(format_args!(
@@ -396,7 +397,8 @@ impl Dump<'_> {
         let bytes = disk::read_file(&self.disk, path).map_err(unreadable(path))?;
         let len = bytes.len();
         self.line(format_args!("{}: checkpoint, {len} bytes", path.display()))?;
-        let (mut number, mut failed) = (0, None);
+        let mut number = 0;
+        let mut failed = None;
         let read = decode_frames(&bytes, path, |at, frame| {
             if failed.is_none() {
                 failed = self.frame(number, at, &frame).err();

@@ -158,7 +158,8 @@ impl Display for Group<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "group id={:?} kind=", self.0)?;
         let Some(row) = self.1 else { return f.write_str("none") };
-        let (kind, epoch) = (row.kind.name(), row.epoch);
+        let kind = row.kind.name();
+        let epoch = row.epoch;
         write!(f, "{kind} epoch={epoch} protocol_type={:?} empty_since=", row.protocol_type)?;
         or_none(f, row.empty_since)?;
         write!(f, " state_size={}", row.state.len())

@@ -36,8 +36,8 @@ pub(super) fn check(
     let dir = &files.root().with_file_name("wal");
     let unseen =
         views.map(|(id, view)| (*id, view.flushed_end.max(view.log_start)..view.tail_start())).collect();
-    let (mut check, mut count) =
-        (UnsortedCheck { files, remote, dir, name, report, unseen, may_skip: HashSet::new() }, 0);
+    let mut check = UnsortedCheck { files, remote, dir, name, report, unseen, may_skip: HashSet::new() };
+    let mut count = 0;
     for group in files.sealed.list().chunk_by(|one, next| one.directory == next.directory) {
         let path = directory_path(dir, group[0].directory);
         let Some(directory) = check.open(&path, group).map_err(unreadable(&path))? else {
@@ -80,7 +80,8 @@ impl UnsortedCheck<'_> {
 
     /// Opens the directory of these files, or rebuilds it in memory. `None` if that needs the bucket.
     fn open(&mut self, path: &Path, group: &[SealedFile]) -> io::Result<Option<Directory>> {
-        let (sealed, number) = (&self.files.sealed, group[0].directory);
+        let sealed = &self.files.sealed;
+        let number = group[0].directory;
         if !self.remote.contains(path) {
             let damage = match sealed.directory(number).and_then(|it| it.clone().verify().map(|()| it)) {
                 Ok(directory) => return Ok(Some(directory)),
@@ -113,7 +114,8 @@ impl UnsortedCheck<'_> {
 
     /// Reads the batches that lie in this file, and returns their number. Adjacent damaged batches of a log count as one problem.
     fn file(&mut self, file: &SealedFile, batches: &[SealedBatch]) -> Result<u64, InspectError> {
-        let (path, mut damaged) = (wal::path(self.dir, file.number), BTreeMap::new());
+        let path = wal::path(self.dir, file.number);
+        let mut damaged = BTreeMap::new();
         let batches = batches.iter().filter(|batch| batch.file == file.sequence);
         for batch in batches.clone() {
             if let Err(error) = read_sealed(self.files, *batch) {

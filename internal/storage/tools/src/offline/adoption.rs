@@ -67,7 +67,8 @@ impl Adoption {
         sync_dir(dir)?;
         if missing.is_empty() {
             // A new checkpoint must not hide damage from a repair.
-            let (checkpoints, known) = (adoption.checkpoints()?, known_logs(&topics, next_log));
+            let checkpoints = adoption.checkpoints()?;
+            let known = known_logs(&topics, next_log);
             unknown_logs(&adoption.files, checkpoints.current(), &known)?;
             let remote = RemoteList::read(&ReadOnlyStateDb::open(&state_file(dir)?)?, dir)?;
             let disk = remote.shown_on(Arc::new(ReadOnlyDisk::new()));
@@ -92,7 +93,8 @@ impl Adoption {
 
     /// Marks the directory as secured. An earlier such mark keeps the path of its configuration.
     pub fn mark_secured(&self) -> Result<(), OfflineError> {
-        let (disk, mark) = (self.files.disk().as_ref(), AccessMark::Secured { config: String::new() });
+        let disk = self.files.disk().as_ref();
+        let mark = AccessMark::Secured { config: String::new() };
         let is_open = read_access(disk, &self.dir) == Some(AccessMark::Open);
         write_access(disk, &self.dir, &mark, if is_open { IfMarked::Replace } else { IfMarked::Keep })
             .map_err(failed(&self.dir.join(ACCESS_FILE)))

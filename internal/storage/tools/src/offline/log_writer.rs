@@ -163,7 +163,8 @@ impl LogWriter {
             Some(segment) => segment,
             none => none.insert(NewSegment::create(&self.dir, header.base_offset.min(self.log.end))?),
         };
-        let (mut offsets, mut times) = (Vec::new(), Vec::new());
+        let mut offsets = Vec::new();
+        let mut times = Vec::new();
         add_batch(&mut segment.reached, &self.settings, &header.into(), &mut offsets, &mut times);
         segment.write([batch, &offsets, &times])?;
         self.log.epochs.note(header.leader_epoch, header.base_offset);
@@ -179,7 +180,8 @@ impl LogWriter {
         segment.write([&[], &[], &times])?;
         segment.files.iter_mut().try_for_each(Write::flush)?;
         segment.files.iter().try_for_each(|file| file.get_ref().sync_all())?;
-        let (base, aborted) = (segment.reached.base, mem::take(&mut self.log.transactions.unindexed));
+        let base = segment.reached.base;
+        let aborted = mem::take(&mut self.log.transactions.unindexed);
         if !aborted.is_empty() {
             let path = self.dir.join(file_name(base, Part::TxnIndex));
             let file = RealDisk::new(false).open(&path, Access::CreateNew, FileKind::Cached)?;

@@ -141,7 +141,8 @@ impl StoredData {
 
     /// The committed offsets of consumer groups.
     pub fn offsets(&self) -> Result<GroupOffsets, OfflineError> {
-        let (mut offsets, mut group) = (GroupOffsets::new(), None);
+        let mut offsets = GroupOffsets::new();
+        let mut group = None;
         self.db.groups::<StateError>(|part| {
             match part {
                 // An import may have added offsets under the id of a share group, which ignores them.
@@ -165,7 +166,9 @@ impl StoredData {
         now: TimestampMs,
         mut each: impl FnMut(&str, Option<StoredGroup>, Vec<OffsetRow>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let (mut id, mut group, mut offsets) = (None::<String>, None::<StoredGroup>, Vec::new());
+        let mut id = None::<String>;
+        let mut group = None::<StoredGroup>;
+        let mut offsets = Vec::new();
         self.db.groups::<E>(|part| {
             match part {
                 GroupPart::Group(next, row) => {

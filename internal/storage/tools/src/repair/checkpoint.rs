@@ -16,7 +16,8 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Result<(Checkpoint, bool), Re
         names => names.map_err(failed(dir))?.iter().filter_map(|name| checkpoint::number_of(name)).collect(),
     };
     numbers.sort();
-    let (mut content, mut is_whole) = (Checkpoint::default(), false);
+    let mut content = Checkpoint::default();
+    let mut is_whole = false;
     for number in numbers {
         let path = checkpoint::path(dir, number);
         let file = disk.open(&path, Access::Read, FileKind::Cached).map_err(failed(&path))?;

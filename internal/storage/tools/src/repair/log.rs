@@ -178,7 +178,8 @@ impl LogPlan {
         }
         let end = known_end.max(saved.state_end).max(saved.transactions.end);
 
-        let (mut active, mut kept_active) = (NewActive::None, None);
+        let mut active = NewActive::None;
+        let mut kept_active = None;
         if is_recorded {
             let recorded = saved.active.filter(|_| !is_expired);
             kept_active = recorded.map(|ActiveSegment { base, len, .. }| {
@@ -318,7 +319,8 @@ impl LogPlan {
             }
             return;
         }
-        let (mut at, end) = (base, limit.unwrap_or(segment.next()));
+        let mut at = base;
+        let end = limit.unwrap_or(segment.next());
         let mut sources = Vec::new();
         for run in segment.runs.iter().filter(|run| run.next <= end) {
             if run.from >= at {
@@ -376,7 +378,8 @@ impl LogPlan {
 
     /// Covers a range with batches of the write-ahead log, and with empty ones where there are none.
     pub(super) fn fill(&self, from: Offset, until: Offset) -> Vec<Source> {
-        let (mut at, mut sources) = (from, Vec::new());
+        let mut at = from;
+        let mut sources = Vec::new();
         if from >= until {
             return sources;
         }
@@ -413,7 +416,9 @@ impl LogPlan {
         if let Some(far) =
             lost.iter().find(|range| range.next.0 - range.from.0 > EMPTY_OFFSETS_MAX * EMPTY_BATCHES)
         {
-            let (name, from, to) = (self.name.clone(), far.from, Offset(far.next.0 - 1));
+            let name = self.name.clone();
+            let from = far.from;
+            let to = Offset(far.next.0 - 1);
             return Err(RepairError::TooFar { name, from, to });
         }
         let unknown = lost.iter().rfind(|range| range.next > self.state_end);

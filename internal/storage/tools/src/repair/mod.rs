@@ -312,7 +312,8 @@ fn damaged_topics(
 ) -> Result<Vec<TopicRow>, StateError> {
     let damaged = BTreeSet::from_iter(logs.iter().filter(|log| log.has_lost()).map(|log| log.id));
     topics.retain(|topic| topic.logs.iter().any(|log| damaged.contains(log)));
-    let (changed, configured) = (state.settings()?, state.configured()?);
+    let changed = state.settings()?;
+    let configured = state.configured()?;
     let brokers = [
         changed.get(&SettingsOwner::ThisBroker),
         changed.get(&SettingsOwner::AllBrokers),
@@ -549,7 +550,8 @@ impl StorePlan {
         topics: &Topics<'_>,
         now: TimestampMs,
     ) -> Result<(), RepairError> {
-        let (rows, committed) = (&topics.transactions, committed_transactions(topics));
+        let rows = &topics.transactions;
+        let committed = committed_transactions(topics);
         transactions::restore_markers(files, &mut self.logs, committed.clone())?;
         let lacks_records = self.has_gap || self.logs.iter().any(LogPlan::has_lost);
         let lacks_rows = topics.salvage.is_some_and(Salvage::affects_transactions);

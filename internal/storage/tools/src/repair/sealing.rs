@@ -62,7 +62,8 @@ pub(super) fn seal(
             sealer.add(&missing, file).map_err(failed(dir))?;
         }
         previous = sequence;
-        let (mut content, bytes) = (FileContent::new(sequence, is_damaged, now), file.read()?);
+        let mut content = FileContent::new(sequence, is_damaged, now);
+        let bytes = file.read()?;
         logs.iter_mut()
             .try_for_each(|log| log.take(index, &bytes, &mut content))
             .map_err(failed(&file.path))?;
@@ -126,8 +127,8 @@ impl<'a> SealedLog<'a> {
     fn cover_lost(&mut self, file: usize, content: &mut FileContent) -> io::Result<()> {
         let is_due = |next: &&WalBatch| self.end < next.base && (content.is_new || next.file == file);
         let Some(next) = self.rest.peek().filter(is_due) else { return Ok(()) };
-        let (lost, epoch) =
-            (LostRange { from: self.end, next: next.base }, self.last_epoch.unwrap_or(next.epoch));
+        let lost = LostRange { from: self.end, next: next.base };
+        let epoch = self.last_epoch.unwrap_or(next.epoch);
         content.is_new = true;
         cover(self.log, lost, epoch, &mut |batch| {
             self.add(
@@ -142,7 +143,8 @@ impl<'a> SealedLog<'a> {
     fn add(&mut self, header: BatchHeader, bytes: Bytes, content: &mut FileContent) {
         let lacks_time = header.max_timestamp == TimestampMs::NONE && header.record_count > 0;
         let time = if lacks_time { content.time } else { header.max_timestamp };
-        (self.end, self.last_epoch) = (header.next_offset(), Some(header.leader_epoch));
+        self.end = header.next_offset();
+        self.last_epoch = Some(header.leader_epoch);
         self.epochs.note(header.leader_epoch, header.base_offset);
         self.unsorted =
             Some(Unsorted::with_batch(self.unsorted, self.end, bytes.len() as u64, content.sequence, time));

@@ -105,7 +105,8 @@ pub(super) fn read(
     recorded: Option<RecordedEnd>,
     mut each: impl FnMut(&Path, &BatchHeader),
 ) -> Result<Vec<FoundSegment>, RepairError> {
-    let (dir, disk) = (files.dir(log), files.disk().as_ref());
+    let dir = files.dir(log);
+    let disk = files.disk().as_ref();
     let mut paths = list_log_dir(disk, &dir)
         .and_then(|names| paths_after_swap(disk, &dir, &names))
         .map_err(failed(&dir))?;
@@ -122,7 +123,8 @@ pub(super) fn read(
         }
         if let Some(path) = parts.get(&Part::Log).filter(|path| remote.has_segment_of(path)) {
             let len = disk.file_len(path).map_err(failed(path))?;
-            (segment.is_remote, segment.len) = (true, Some(len));
+            segment.is_remote = true;
+            segment.len = Some(len);
             segment.runs.extend(end.map(|next| Run {
                 at: 0,
                 end: len,
@@ -134,7 +136,8 @@ pub(super) fn read(
             let mark = recorded.filter(|it| it.base == base).map(|it| (it.len, it.next));
             let open = |path: &Path| disk.open(path, Access::Read, FileKind::Cached).map_err(failed(path));
             let index = parts.get(&Part::Index).filter(|_| segment.is_cleaned);
-            let (file, index) = (open(path)?, index.map(|path| open(path)).transpose()?);
+            let file = open(path)?;
+            let index = index.map(|path| open(path)).transpose()?;
             read_batches(&mut segment, file.as_ref(), index, end, mark, |header| each(path, header))
                 .map_err(failed(path))?;
         }
@@ -148,7 +151,8 @@ pub(super) fn read(
 
 /// Takes out the files that compaction has replaced and removed, but that are back. They would cut their successor short.
 pub(super) fn take_replaced(disk: &dyn Disk, paths: &mut SegmentPaths) -> io::Result<SegmentPaths> {
-    let (mut covered, mut replaced) = (Offset::ZERO, SegmentPaths::new());
+    let mut covered = Offset::ZERO;
+    let mut replaced = SegmentPaths::new();
     for (&base, parts) in paths.iter() {
         if base < covered {
             replaced.insert(base, parts.clone());
@@ -172,7 +176,8 @@ fn read_batches(
     mark: Option<(u64, Offset)>,
     mut each: impl FnMut(&BatchHeader),
 ) -> io::Result<()> {
-    let (base, len) = (segment.base, file.len()?);
+    let base = segment.base;
+    let len = file.len()?;
     segment.len = Some(len);
     if !segment.is_cleaned {
         (segment.runs, segment.matches_record) = runs(file, len, base, mark, &mut each)?;
@@ -186,7 +191,8 @@ fn read_batches(
         }
     }
     if segment.is_cleaned {
-        let (digest, mut found) = (segment.state.and_then(|it| it.digest_for(end)), Digest::EMPTY);
+        let digest = segment.state.and_then(|it| it.digest_for(end));
+        let mut found = Digest::EMPTY;
         let end =
             end.or(segment.state.map(|it| it.end)).unwrap_or(Offset(base.0.saturating_add(i32::MAX.into())));
         segment.matches_record = false;
@@ -197,7 +203,8 @@ fn read_batches(
             })?;
         if segment.whole().is_some_and(|run| run.next == end) && digest.is_some_and(|digest| digest != found)
         {
-            (segment.has_state, segment.state) = (false, None);
+            segment.has_state = false;
+            segment.state = None;
         }
         // An older state would cut off the segments that were merged into this one since.
         segment.state = segment.state.filter(|it| it.end >= segment.next());
@@ -209,7 +216,8 @@ fn read_batches(
 fn close_cleaned(found: &mut Vec<FoundSegment>) {
     let Some(at) = found.iter().rposition(|it| it.is_cleaned) else { return };
     found[..at].iter_mut().for_each(|it| it.is_cleaned = true);
-    let (last, next) = (&found[at], found.get(at + 1).map(|it| it.base));
+    let last = &found[at];
+    let next = found.get(at + 1).map(|it| it.base);
     let end = last
         .state
         .map(|it| it.end)
@@ -241,7 +249,8 @@ pub(super) fn cleaned_runs(
         run.next
     };
     let mut walk = Walk::new(file, len, Some(offsets.start)).with_gaps(true).with_list(list);
-    let (mut reached, mut pending) = (offsets.start, None::<(u64, BatchHeader)>);
+    let mut reached = offsets.start;
+    let mut pending = None::<(u64, BatchHeader)>;
     while let Some(found) = walk.next()? {
         let Found::Batch { at, header, fault: None | Some(Fault::Offset { .. }) } = found else { continue };
         if header.base_offset < reached || header.next_offset() > offsets.end {
@@ -269,7 +278,8 @@ pub(super) fn runs(
     mut each: impl FnMut(&BatchHeader),
 ) -> io::Result<(Vec<Run>, bool)> {
     let mut walk = Walk::new(file, len, Some(base));
-    let (mut runs, mut reaches_mark): (Vec<Run>, bool) = (Vec::new(), mark == Some((0, base)));
+    let mut runs: Vec<Run> = Vec::new();
+    let mut reaches_mark: bool = mark == Some((0, base));
     while let Some(found) = walk.next()? {
         let Found::Batch { at, header, fault: None } = found else { continue };
         // The CRC does not cover the base offset. No segment is longer than this.

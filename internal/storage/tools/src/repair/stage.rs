@@ -46,7 +46,8 @@ pub(super) fn write(
     let old = SegmentFiles::new(disk.clone(), root.join("logs"), OPEN_FILES);
     let files = SegmentFiles::new(disk.clone(), logs.clone(), OPEN_FILES);
     let mut wal = NewWal::new(disk.clone(), wal_dir.clone(), plan.wal_file_bytes, random);
-    let (mut sealed_logs, mut sealed) = (Vec::from_iter(plan.logs.iter().map(SealedLog::new)), Vec::new());
+    let mut sealed_logs = Vec::from_iter(plan.logs.iter().map(SealedLog::new));
+    let mut sealed = Vec::new();
     if plan.old_wal.are_kept {
         wal = wal.numbered_after(plan.old_wal.all.iter().map(|file| file.number).max().unwrap_or(0));
         sealed = sealing::seal(disk.as_ref(), &wal_dir, &plan.old_wal, &mut sealed_logs, &mut wal, plan.now)?;
@@ -90,7 +91,8 @@ pub(super) fn write(
 /// Finishes or discards an interrupted swap of compaction, as a start does, and removes the files that an earlier swap has
 /// replaced. The plan has assumed that.
 fn recover_any_swap(files: &SegmentFiles, log: LogId) -> io::Result<()> {
-    let (disk, dir) = (files.disk().as_ref(), files.dir(log));
+    let disk = files.disk().as_ref();
+    let dir = files.dir(log);
     let mut names = list_log_dir(disk, &dir)?;
     if names.iter().any(|name| segment::is_temporary(name)) {
         recover_swap(files, log, &names)?;
@@ -112,7 +114,9 @@ struct LogStage<'a> {
 
 impl LogStage<'_> {
     fn write_cleaned(&self) -> Result<(), RepairError> {
-        let (id, disk, dir) = (self.log.id, self.new.disk(), self.new.dir(self.log.id));
+        let id = self.log.id;
+        let disk = self.new.disk();
+        let dir = self.new.dir(self.log.id);
         for (base, cleaned) in &self.log.new_cleaned {
             disk.create_dir(&dir).map_err(failed(&dir))?;
             let path = self.new.path(id, *base, Part::Cleaned);
@@ -126,7 +130,8 @@ impl LogStage<'_> {
 
     /// Returns the active segment for the checkpoint.
     fn write_segments(&self) -> Result<Option<ActiveSegment>, RepairError> {
-        let (id, disk) = (self.log.id, self.new.disk());
+        let id = self.log.id;
+        let disk = self.new.disk();
         let settings =
             LogSettings { index_interval_bytes: self.log.index_interval, ..LogSettings::default() };
         let mut newest = None;
@@ -169,8 +174,11 @@ impl LogStage<'_> {
     /// Writes every `.txnindex` again. Returns the transactions for the checkpoint.
     fn write_txn_indexes(&self) -> Result<LogTransactions, RepairError> {
         let mut rebuilt = transactions::rebuild(self.old, self.log)?;
-        let (id, disk, segments) = (self.log.id, self.new.disk(), self.log.segments());
-        let (dir, mut rest) = (self.new.dir(id), rebuilt.unindexed.as_slice());
+        let id = self.log.id;
+        let disk = self.new.disk();
+        let segments = self.log.segments();
+        let dir = self.new.dir(id);
+        let mut rest = rebuilt.unindexed.as_slice();
         for (base, end) in segments.keys().zip(segments.keys().skip(1).chain([&self.log.flushed_end])) {
             let aborted;
             (aborted, rest) = rest.split_at(rest.partition_point(|it| it.last < *end));
@@ -193,7 +201,8 @@ impl LogStage<'_> {
 
     /// Writes a `.log` file and reads it again. Returns its length in bytes.
     fn write_segment(&self, segment: &NewSegment) -> Result<u64, RepairError> {
-        let (id, base) = (self.log.id, segment.base);
+        let id = self.log.id;
+        let base = segment.base;
         let path = self.new.path(id, base, Part::Log);
         self.new.create(id, base).map_err(failed(&path))?;
         let file = self.new.get(id, base, Part::Log).map_err(failed(&path))?;
@@ -240,7 +249,8 @@ impl LogStage<'_> {
                 Source::Segment(base, run) => {
                     let path = self.old.path(self.log.id, *base, Part::Log);
                     let file = self.old.get(self.log.id, *base, Part::Log).map_err(failed(&path))?;
-                    let (mut at, mut buffer) = (run.at, vec![0; STEP]);
+                    let mut at = run.at;
+                    let mut buffer = vec![0; STEP];
                     while at < run.end {
                         let wanted = usize::try_from(run.end - at).unwrap_or(STEP).min(STEP);
                         let read = file.read_at(&mut buffer[..wanted], at).map_err(failed(&path))?;

@@ -54,7 +54,8 @@ fn damaged() -> Image {
 
 /// A disk with sealed files, one of which has a damaged batch.
 fn damaged_unsorted() -> Image {
-    let (disk, root) = (SimDisk::recording(Path::new(ROOT)), Path::new(ROOT));
+    let disk = SimDisk::recording(Path::new(ROOT));
+    let root = Path::new(ROOT);
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../local/tests/golden/unsorted");
     let saved = Checkpoints::load(Arc::new(ReadOnlyDisk::new()), golden.join("checkpoint")).unwrap();
     let damaged = wal::path(&golden.join("wal"), saved.current().sealed[2].number);
@@ -192,7 +193,8 @@ fn an_interrupted_repair_is_either_undone_or_finished() {
 fn check_interruptions(damaged: Image, replaced: &str) {
     let disk = SimDisk::recording_on(damaged);
     repair(&disk);
-    let (expected, record) = (files(&disk.image()), disk.record());
+    let expected = files(&disk.image());
+    let record = disk.record();
     assert!(expected.keys().any(|path| path.starts_with(replaced)));
     assert!(record.ops().len() > 50);
     for at in (0..record.ops().len()).step_by(sample_or_full(7, 1)) {

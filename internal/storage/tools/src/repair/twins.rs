@@ -70,7 +70,8 @@ pub(super) fn restore(
     let mut changed = Vec::new();
     for (index, batch) in search.found {
         // An interrupted write can have left another batch with some of these offsets.
-        let (restored, header) = (&mut logs[index].restored, batch.header);
+        let restored = &mut logs[index].restored;
+        let header = batch.header;
         let before = restored.range(..header.next_offset()).next_back();
         if before.is_none_or(|(_, before)| before.header.next_offset() <= header.base_offset) {
             changed.extend(restored.is_empty().then_some(index));
@@ -120,7 +121,8 @@ fn add_between_runs(
             && let Some(header) = header_at(file, at, base)?
         {
             headers.push(header);
-            (at, base) = (at + header.length as u64, header.next_offset());
+            at += header.length as u64;
+            base = header.next_offset();
         }
     }
     Ok(())

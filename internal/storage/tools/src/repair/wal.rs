@@ -241,7 +241,8 @@ impl SavedWal {
             Entry::Append(append) => append,
         };
         let next = append.base_offset.plus(append.count.into());
-        (log.end, log.last_lsn) = (log.end.max(next), log.last_lsn.max(record.lsn));
+        log.end = log.end.max(next);
+        log.last_lsn = log.last_lsn.max(record.lsn);
         self.epoch = self.epoch.max(append.epoch.0);
         let place = WalBatch {
             base: append.base_offset,
@@ -280,7 +281,8 @@ impl SavedWal {
         now: TimestampMs,
     ) -> io::Result<()> {
         let &SealedBatch { base, next, epoch, at, len, .. } = listed;
-        let (log, files) = (self.logs.entry(listed.log).or_insert_with(LogRecords::none), &self.files.all);
+        let log = self.logs.entry(listed.log).or_insert_with(LogRecords::none);
+        let files = &self.files.all;
         log.end = log.end.max(next);
         self.epoch = self.epoch.max(epoch.0);
         if !log.batches.has_any(base..next)

@@ -136,7 +136,8 @@ impl Chunk {
             |bytes: &[u8]| bytes.iter().rfold(0, |number, byte| number << 7 | u32::from(byte & 0x7f));
         let mut numbers = self.rest.split_inclusive(|byte| *byte < 0x80).map(decode);
         iter::successors(Some(self.first.clone()), move |last| {
-            let (offsets, files) = (numbers.next()?, numbers.next()?);
+            let offsets = numbers.next()?;
+            let files = numbers.next()?;
             Some(WalBatch {
                 base: last.next,
                 next: last.next.plus(offsets.into()),
@@ -158,8 +159,9 @@ mod tests {
 
     #[test]
     fn batches_come_back_as_from_a_plain_list() {
-        let (random, mut batches, mut expected) =
-            (SeededRandom::new(1), WalBatches::default(), Vec::<WalBatch>::new());
+        let random = SeededRandom::new(1);
+        let mut batches = WalBatches::default();
+        let mut expected = Vec::<WalBatch>::new();
         let below = |limit: u64| (random.next_u64() % limit) as u32;
         let mut next = Offset::ZERO;
         for number in 0..3000 {

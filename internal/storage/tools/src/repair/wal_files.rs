@@ -60,8 +60,8 @@ pub(super) fn list(
     names: &[PathBuf],
     sealed: &[SealedFile],
 ) -> Result<Arc<[FoundFile]>, RepairError> {
-    let (sequences, mut files) =
-        (BTreeMap::from_iter(sealed.iter().map(|it| (it.number, it.sequence))), Vec::new());
+    let sequences = BTreeMap::from_iter(sealed.iter().map(|it| (it.number, it.sequence)));
+    let mut files = Vec::new();
     for (number, path) in names.iter().filter_map(|name| Some((number_of(name)?, dir.join(name)))) {
         let file = disk.open(&path, Access::Read, FileKind::Cached).map_err(failed(&path))?;
         let file_len = file.len().map_err(failed(&path))?.min(LONGEST_FILE);

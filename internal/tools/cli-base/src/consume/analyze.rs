@@ -52,7 +52,8 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     let Flags { topic, from, key_as } = flags;
     let partitions = lookup::partitions(&lookup::topic(&context.admin().await?, &topic).await?, &[])?;
     let mut counter = Counter { analysis: Analysis::new(partitions.iter().map(|it| it.1)), read: 0 };
-    let (topics, until) = (vec![topic], Some(Position::End));
+    let topics = vec![topic];
+    let until = Some(Position::End);
     let range = super::Flags {
         topics,
         from,

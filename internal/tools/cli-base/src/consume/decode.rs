@@ -40,8 +40,8 @@ pub struct Decoder<'a> {
 impl<'a> Decoder<'a> {
     /// Checks the registry's settings, without connecting.
     pub fn new(flags: &Flags, template: Option<&Template>, context: &'a Context) -> Result<Self> {
-        let (url, options) =
-            (registry::url(flags.schema_registry.as_deref(), context), registry::options(context));
+        let url = registry::url(flags.schema_registry.as_deref(), context);
+        let options = registry::options(context);
         Ok(Self {
             context,
             registry: url.map(|url| Registry::new(url, options)).transpose().map_err(Failure::usage)?,

@@ -133,7 +133,8 @@ async fn find(
     if candidates.is_empty() {
         return Ok(None);
     }
-    let (mut newest, mut window) = (None::<Record>, FIRST_WINDOW);
+    let mut newest = None::<Record>;
+    let mut window = FIRST_WINDOW;
     let firsts = Position::Beginning.offsets(admin, candidates).await?;
     let ends = Position::End.offsets(admin, candidates).await?;
     let mut scans = Vec::from_iter(firsts.iter().zip(ends).map(|(first, end)| Scan {
@@ -175,7 +176,8 @@ async fn find(
         if is_finished(&scans) && scans.iter().any(|it| !it.has_found) && renewals < RENEWALS_MAX {
             let ends = Position::End.offsets(admin, candidates).await?;
             for (scan, end) in scans.iter_mut().zip(ends).filter(|(it, _)| !it.has_found) {
-                (scan.unread, scan.end) = (scan.end..end, end);
+                scan.unread = scan.end..end;
+                scan.end = end;
             }
             renewals += 1;
         }

@@ -37,7 +37,8 @@ impl Flags {
     }
 
     pub fn query(&self) -> Result<Query> {
-        let (scope, case) = (self.scope.unwrap_or_default(), self.case.unwrap_or_default());
+        let scope = self.scope.unwrap_or_default();
+        let case = self.case.unwrap_or_default();
         let mut query = Query::default();
         for source in &self.grep {
             let wrong = |error| Failure::usage(error).hint("--text finds a plain text.");

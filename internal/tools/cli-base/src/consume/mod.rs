@@ -323,7 +323,8 @@ async fn wait(
                 check().await?;
                 check_storage(source.storage_error())?;
                 if source.has_grown().await? {
-                    (is_idle, moved_at) = (false, Instant::now());
+                    is_idle = false;
+                    moved_at = Instant::now();
                 }
             }
             if is_idle || (is_overdue && source.has_met_transaction) {
@@ -331,7 +332,8 @@ async fn wait(
                 source.check_transactions(since.elapsed() > context.timeout()).await?;
                 // The records behind a transaction that has just ended need time to arrive.
                 if was_waiting || source.has_met_transaction {
-                    (is_idle, moved_at) = (false, Instant::now());
+                    is_idle = false;
+                    moved_at = Instant::now();
                 }
             }
             source.check_other_members().await

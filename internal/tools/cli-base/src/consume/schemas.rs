@@ -171,7 +171,8 @@ mod tests {
 
     #[test]
     fn false_ids_cause_few_lookups_and_are_tried_again_later() {
-        let (mut ids, now) = (TopicIds::default(), Instant::now());
+        let mut ids = TopicIds::default();
+        let now = Instant::now();
         for name in (2..1000).map(|it| SchemaName::Id(it / 2)) {
             if ids.may_ask(name, now) {
                 ids.misses.push((name, now));

@@ -56,7 +56,8 @@ pub async fn run(group: &str, flags: &Flags, context: &Context) -> Result {
     let mut output = Output::new(flags, context)?;
     output.check_writable()?;
     let kafka = context.connect(&[], &[]).await?;
-    let (admin, mut partitions) = (kafka.admin(), Vec::new());
+    let admin = kafka.admin();
+    let mut partitions = Vec::new();
     output.decoder.connect(&admin);
     for topic in lookup::topics(&admin, &flags.topics).await? {
         partitions.extend(lookup::partitions(&topic, &[])?);
@@ -146,7 +147,8 @@ impl Worker<'_> {
     async fn wait(&mut self, check: &impl AsyncFn() -> Result) -> Result<Option<ShareRecord>> {
         let Self { consumer, storage_warning, transfers, output, interrupt, flags, context, .. } = self;
         storage_warning.check(|| consumer.storage_error());
-        let (mut since, mut assigned_at) = (Instant::now(), None);
+        let mut since = Instant::now();
+        let mut assigned_at = None;
         if interrupt.has_arrived() {
             return Ok(None);
         } else if let Ok(record) = timeout(TICK, consumer.recv()).await {

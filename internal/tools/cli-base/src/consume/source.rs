@@ -319,7 +319,8 @@ impl Source {
 
     /// A check that fails if a leader or the coordinator does not answer. It tells an outage from a quiet topic.
     pub fn cluster_check(&self) -> impl AsyncFn() -> Result + use<> {
-        let (admin, partitions) = (self.admin.clone(), Vec::from_iter(self.ranges.keys().cloned()));
+        let admin = self.admin.clone();
+        let partitions = Vec::from_iter(self.ranges.keys().cloned());
         let group = if let Reader::Member { group, .. } = &self.reader { Some(group.clone()) } else { None };
         async move || {
             Position::End.offsets(&admin, &partitions).await?;

@@ -67,7 +67,9 @@ impl Flags {
             })?;
             let definition = registry::definition(&*registry, &found.schema)?
                 .map_err(|why| Failure::other(format!("cannot use schema {}: {why}", found.id)))?;
-            let (version, id, definition) = (found.number, found.id, definition.into());
+            let version = found.number;
+            let id = found.id;
+            let definition = definition.into();
             let writer = Writer { part, subject, version, id, definition, bytes_max: usize::MAX };
             writer.check_message(message.as_deref()).map_err(Failure::usage)?;
             encoders.push(Encoder { writer, message: message.clone() });

@@ -170,7 +170,8 @@ impl Splitter {
     }
 
     fn take(&mut self, count: usize) -> Bytes {
-        (self.filled, self.searched) = (self.filled - count, 0);
+        self.filled -= count;
+        self.searched = 0;
         self.buffer.split_to(count).freeze()
     }
 
@@ -225,7 +226,8 @@ mod tests {
     fn check(input: &[u8], delimiter: Option<&str>, expected: &[&str]) {
         for size in 1..=input.len() + 1 {
             let mut splitter = Splitter::lines(delimiter.map(|it| it.parse().unwrap()).as_ref(), false, 100);
-            let (mut reads, mut pieces) = (input.chunks(size), Vec::new());
+            let mut reads = input.chunks(size);
+            let mut pieces = Vec::new();
             loop {
                 match splitter.next().unwrap() {
                     Next::Piece(piece) => pieces.push(piece),

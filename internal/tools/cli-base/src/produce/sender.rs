@@ -156,7 +156,8 @@ impl<'a> Sender<'a> {
         let pending =
             metrics.records_accepted.saturating_sub(metrics.records_delivered + metrics.records_failed);
         if self.transfers.have_moved() || pending == 0 || metrics.records_delivered > self.delivered {
-            (self.delivered, self.advanced_at) = (metrics.records_delivered, Some(self.shown_at));
+            self.delivered = metrics.records_delivered;
+            self.advanced_at = Some(self.shown_at);
         } else if self.advanced_at.take_if(|at| at.elapsed() > PATIENCE).is_some() {
             terminal::note(
                 "The cluster does not confirm the records. Still trying; Ctrl-C gives up, and `ottla doctor` looks for the cause.",

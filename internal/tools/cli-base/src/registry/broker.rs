@@ -62,7 +62,8 @@ impl BrokerRegistry {
 
     /// Reads all pages of a list. `target` must have a parameter already.
     pub fn list<T: DeserializeOwned>(&self, target: &str) -> Result<Vec<T>, Refusal> {
-        let (mut all, mut limit) = (Vec::new(), PAGE_ITEMS);
+        let mut all = Vec::new();
+        let mut limit = PAGE_ITEMS;
         loop {
             match self.get::<Vec<T>>(&format!("{target}&offset={}&limit={limit}", all.len())) {
                 Err(Refusal::Answered { status: TOO_LARGE, .. }) if limit > 1 => limit = limit.div_ceil(4),

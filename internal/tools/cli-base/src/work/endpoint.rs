@@ -119,7 +119,8 @@ impl Endpoint {
         headers
             .entry(CONTENT_TYPE)
             .or_insert(own_type.unwrap_or(HeaderValue::from_static("application/octet-stream")));
-        let (body, since) = (Bytes::copy_from_slice(job.value()), Instant::now());
+        let body = Bytes::copy_from_slice(job.value());
+        let since = Instant::now();
         let response = loop {
             let response = self.client.post(&self.url, headers.clone(), body.clone()).await;
             let Err(HttpError::NotConnected { why, .. }) = &response else { break response };

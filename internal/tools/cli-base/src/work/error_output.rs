@@ -20,7 +20,8 @@ pub struct ErrorOutput(watch::Receiver<Vec<u8>>);
 impl ErrorOutput {
     /// A thread does the copying, so that a slow reader cannot delay the renewal of locks.
     pub fn of(command: &mut Command) -> io::Result<Self> {
-        let ((mut pipe, writer), (sender, last_bytes)) = (io::pipe()?, watch::channel(Vec::new()));
+        let (mut pipe, writer) = io::pipe()?;
+        let (sender, last_bytes) = watch::channel(Vec::new());
         command.stderr(writer);
         thread::Builder::new().name("error-output".into()).spawn(move || {
             let mut buffer = [0; 8192];

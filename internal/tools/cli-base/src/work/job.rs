@@ -72,7 +72,9 @@ impl Job {
 
     /// The last header of a name counts. Also returns the names of the headers that the job does not get.
     fn headers(&self) -> (BTreeMap<String, String>, BTreeSet<String>) {
-        let (mut headers, mut omitted, mut bytes) = (BTreeMap::new(), BTreeSet::new(), 0);
+        let mut headers = BTreeMap::new();
+        let mut omitted = BTreeSet::new();
+        let mut bytes = 0;
         let plain = |it: char| if it.is_ascii_alphanumeric() { it.to_ascii_uppercase() } else { '_' };
         for header in self.record.headers() {
             let name = String::from_iter("HEADER_".chars().chain(header.name.chars().map(plain)));
@@ -116,7 +118,8 @@ pub fn unstarted_note(offset: i64, reason: &str) -> Vec<u8> {
 
 /// Joins names with commas. The list ends with `...` if it lacks space for some.
 fn short_list(names: &BTreeSet<String>) -> String {
-    let (mut bytes, mut listed) = (0, Vec::new());
+    let mut bytes = 0;
+    let mut listed = Vec::new();
     for name in names.iter().filter(|it| it.len() < TEXT_BYTES_MAX) {
         bytes += name.len() + 1;
         listed.extend((bytes <= TEXT_BYTES_MAX).then_some(name.as_str()));

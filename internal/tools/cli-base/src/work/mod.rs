@@ -86,7 +86,9 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         None => Handler::Program(Program::find(&flags)?),
     };
     let kafka = context.connect(&[BUDGET], &[]).await?;
-    let (admin, queue, mut partitions) = (kafka.admin(), &flags.queue, Vec::new());
+    let admin = kafka.admin();
+    let queue = &flags.queue;
+    let mut partitions = Vec::new();
     let topics = lookup::queue(&admin, queue).await?;
     for topic in lookup::topics(&admin, &topics).await? {
         partitions.extend(lookup::partitions(&topic, &[])?);
@@ -127,7 +129,8 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     }
     let Worker { mut consumer, settled, failed, .. } = worker;
     let committed = context.limit(consumer.commit()).await;
-    let (accepted, rejected) = (consumer.confirmed_accepts() as usize, consumer.confirmed_rejects() as usize);
+    let accepted = consumer.confirmed_accepts() as usize;
+    let rejected = consumer.confirmed_rejects() as usize;
     let ended = async {
         let committed = committed?.into_iter().try_for_each(|(.., result)| result);
         committed.and(context.limit(consumer.close()).await?).map_err(Failure::from)
@@ -154,13 +157,15 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
 
 impl Worker<'_> {
     async fn run_jobs(&mut self, admin: &Admin, interrupt: &Interrupt) {
-        let (mut running, handler) = (FuturesUnordered::new(), self.handler);
+        let mut running = FuturesUnordered::new();
+        let handler = self.handler;
         // Whether a fetch can still bring a job.
         let mut expects_jobs = true;
         let mut ticks = interval(RENEWAL_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // At most one check runs, and only while the worker is idle.
-        let (mut idle_checks, flags) = (FuturesUnordered::new(), self.flags);
+        let mut idle_checks = FuturesUnordered::new();
+        let flags = self.flags;
         self.tick();
         while !self.is_stopping || expects_jobs || !running.is_empty() {
             if self.is_stopping || !self.is_idle() {
@@ -263,7 +268,8 @@ impl Worker<'_> {
         let obstacle = self.handler.obstacle();
         let pause = obstacle.as_deref().or(self.handler.rests().then_some("the URL has asked for a pause"));
         if self.is_paused != pause.is_some() {
-            (self.is_paused, self.idle_since) = (pause.is_some(), Instant::now());
+            self.is_paused = pause.is_some();
+            self.idle_since = Instant::now();
             self.consumer.stop_fetching();
             terminal::note(&pause.map_or("Taking jobs again.".into(), |it| format!("Taking no jobs: {it}")));
         }
@@ -288,7 +294,8 @@ impl Worker<'_> {
         let Some(limit) = self.flags.idle else { return false };
         let has_partitions = !self.consumer.assignment().is_empty();
         if has_partitions && !self.has_joined {
-            (self.has_joined, self.idle_since) = (true, Instant::now());
+            self.has_joined = true;
+            self.idle_since = Instant::now();
         }
         if self.transfers.have_moved() || self.handler.rests() {
             self.idle_since = Instant::now();
@@ -373,7 +380,9 @@ fn give_back(mut record: ShareRecord, reason: &str) {
 }
 
 fn note_job(record: &ShareRecord, verb: &str, reason: &str) {
-    let (topic, partition, offset) = (record.topic(), record.partition(), record.offset());
+    let topic = record.topic();
+    let partition = record.partition();
+    let offset = record.offset();
     let delivery = record.delivery_count();
     terminal::note(&format!("Job {offset} of {topic}:{partition} {verb} in delivery {delivery}: {reason}"));
 }

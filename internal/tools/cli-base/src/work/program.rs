@@ -112,7 +112,8 @@ impl<'a> Program<'a> {
     }
 
     fn start(&self, job: &Job) -> io::Result<Process> {
-        let (ends, input) = (unix::signal(SignalKind::child())?, unnamed_file()?);
+        let ends = unix::signal(SignalKind::child())?;
+        let input = unnamed_file()?;
         // A pipe would end early if the worker were killed, and a part would look like the whole job.
         input.write_all_at(job.value(), 0)?;
         let mut command = Command::new(&self.path);

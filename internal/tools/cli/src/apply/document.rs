@@ -113,7 +113,9 @@ impl<'a> Document<'a> {
 
     /// Takes the sections `[KIND.NAME]`.
     pub fn named(&mut self, kind: &str) -> Vec<Section> {
-        let (form, mut sections, mut lines) = (format!("[{kind}.NAME]"), Vec::new(), BTreeMap::new());
+        let form = format!("[{kind}.NAME]");
+        let mut sections = Vec::new();
+        let mut lines = BTreeMap::new();
         for at in 0..self.parts.len() {
             let Some(all) = self.take(at, kind) else { continue };
             for (name, value) in self.table(&all, &form).into_iter().flatten() {
@@ -129,7 +131,8 @@ impl<'a> Document<'a> {
 
     /// Takes the sections `[[KIND]]`. `None` if no file mentions them.
     pub fn listed(&mut self, kind: &str) -> Option<Vec<Section>> {
-        let (form, mut sections) = (format!("[[{kind}]]"), None::<Vec<_>>);
+        let form = format!("[[{kind}]]");
+        let mut sections = None::<Vec<_>>;
         for at in 0..self.parts.len() {
             let Some(all) = self.take(at, kind) else { continue };
             if let Some(list) =
@@ -188,7 +191,8 @@ impl<'a> Document<'a> {
         value: &Spanned<DeValue<'a>>,
         form: &str,
     ) -> Option<Section> {
-        let (table, before) = (self.table(value, form)?, self.mistakes.len());
+        let table = self.table(value, form)?;
+        let before = self.mistakes.len();
         let mut section = Section { name: name.into(), line, fields: BTreeMap::new() };
         self.flatten("", table, &mut section.fields);
         (self.mistakes.len() == before).then_some(section)
@@ -197,7 +201,8 @@ impl<'a> Document<'a> {
     /// Joins the names of nested tables, which is how TOML reads `retention.ms`.
     fn flatten(&mut self, prefix: &str, table: &DeTable<'a>, fields: &mut BTreeMap<String, Field>) {
         for (key, value) in table {
-            let (line, key) = (self.line(key), format!("{prefix}{}", key.get_ref()));
+            let line = self.line(key);
+            let key = format!("{prefix}{}", key.get_ref());
             let is_heading =
                 self.parts[self.current].file.text.get(value.span()).is_some_and(|it| it.starts_with('['));
             let values: Option<Vec<_>> = match value.get_ref() {

@@ -27,7 +27,8 @@ type TopicDefaults = BTreeMap<String, Wanted>;
 
 /// Prints all that the user may read. If a part is missing, the file and the exit code say so.
 pub async fn run(context: &Context) -> Result {
-    let (admin, mut defaults) = (&context.admin().await?, TopicDefaults::new());
+    let admin = &context.admin().await?;
+    let mut defaults = TopicDefaults::new();
     let queues = queues(admin, &mut defaults, context).await;
     let topics = topics(admin, defaults, context).await;
     let parts = [topics, queues, users(admin).await, acls(admin).await, quotas(admin).await];
@@ -43,7 +44,8 @@ pub async fn run(context: &Context) -> Result {
 
 async fn topics(admin: &Admin, mut defaults: TopicDefaults, context: &Context) -> Result<Vec<String>> {
     let brokers = admin.describe_cluster().await?.brokers.len();
-    let (mut topics, mut sections) = (admin.list_topics().await?, Vec::new());
+    let mut topics = admin.list_topics().await?;
+    let mut sections = Vec::new();
     topics.retain(|it| !it.is_internal && !settings::is_of_brokers(&it.name));
     for topics in topics.chunks(DESCRIPTIONS_MAX) {
         let described = admin.describe_topics(topics.iter().map(|it| &it.name)).await?;
@@ -89,7 +91,8 @@ fn of_view(view: &ConfigDescription, topic: &ConfigDescription) -> Settings {
 }
 
 async fn queues(admin: &Admin, defaults: &mut TopicDefaults, context: &Context) -> Result<Vec<String>> {
-    let (list, mut sections) = (admin.list_groups().await?, Vec::new());
+    let list = admin.list_groups().await?;
+    let mut sections = Vec::new();
     list.failures.into_iter().for_each(|(_, error)| context.fail(error.into()));
     for name in
         BTreeSet::from_iter(list.groups.into_iter().filter(|it| it.protocol_type == "share").map(|it| it.id))
@@ -118,10 +121,12 @@ async fn queues(admin: &Admin, defaults: &mut TopicDefaults, context: &Context) 
 }
 
 async fn users(admin: &Admin) -> Result<Vec<String>> {
-    let (mut variables, mut sections) = (BTreeSet::new(), Vec::new());
+    let mut variables = BTreeSet::new();
+    let mut sections = Vec::new();
     for user in if_supported(admin.list_users().await)? {
         let stem = user.name.to_ascii_uppercase().replace(|it: char| !it.is_ascii_alphanumeric(), "_");
-        let (mut variable, mut number) = (format!("PASSWORD_{stem}"), 1);
+        let mut variable = format!("PASSWORD_{stem}");
+        let mut number = 1;
         while !variables.insert(variable.clone()) {
             number += 1;
             variable = format!("PASSWORD_{stem}_{number}");

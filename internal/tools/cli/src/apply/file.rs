@@ -145,7 +145,8 @@ impl Setup {
             let letters = settings.of_new().remove(LETTERS_TOPIC).filter(|it| !self.topics.contains_key(it));
             implied.extend(letters.map(|it| (it, Topic { lines: lines.clone(), ..Topic::default() })));
         }
-        let (mut names, mut views) = (BTreeMap::new(), BTreeMap::new());
+        let mut names = BTreeMap::new();
+        let mut views = BTreeMap::new();
         for (name, topic) in self.topics.iter().chain(&implied) {
             let mut refuse = |topic: &Topic, message: String| {
                 document.refuse(topic.lines.section, Failure::usage(message))
@@ -190,8 +191,10 @@ impl Setup {
     }
 
     fn add_queue(&mut self, section: &Section, document: &mut Document<'_>) {
-        let (name, lines) = (&section.name, section.lines());
-        let (mut topics, mut start) = (BTreeSet::from([name.clone()]), Position::Beginning);
+        let name = &section.name;
+        let lines = section.lines();
+        let mut topics = BTreeSet::from([name.clone()]);
+        let mut start = Position::Beginning;
         let mut settings = Wanted::of_queue(name);
         document.read_fields(section, |key, field| {
             match key {
@@ -221,7 +224,8 @@ impl Setup {
     }
 
     fn add_user(&mut self, section: &Section, checks_password: bool, document: &mut Document<'_>) {
-        let (name, path) = (section.name.clone(), document.sources.path(section.line));
+        let name = section.name.clone();
+        let path = document.sources.path(section.line);
         if name.is_empty() || name.contains(terminal::is_unsafe) {
             return document
                 .refuse(section.line, Failure::usage("a user needs a name without control characters"));
@@ -250,7 +254,8 @@ impl Setup {
     }
 
     fn add_quota(&mut self, section: &Section, document: &mut Document<'_>) {
-        let (mut clients, mut values) = (quota::Clients::default(), BTreeMap::new());
+        let mut clients = quota::Clients::default();
+        let mut values = BTreeMap::new();
         let is_valid = document.read_fields(section, |key, field| {
             match key {
                 _ if section.fields.contains_key(&format!("default-{key}")) => {

@@ -72,7 +72,8 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         return export::run(context).await;
     }
     let Flags { remove_acls, set_passwords, rotate, .. } = flags;
-    let (sources, is_dry) = (&Sources::read(&flags.files)?, flags.dry_run || flags.check);
+    let sources = &Sources::read(&flags.files)?;
+    let is_dry = flags.dry_run || flags.check;
     let stop_if_failed = || match context.exit() {
         Exit::Success => Ok(()),
         exit => Err(Failure::new(exit, "nothing was changed")),
@@ -116,10 +117,8 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     } else if is_dry {
         note(&format!("Changes to make: {count}. This was a dry run."));
     } else {
-        let (is_risky, grows) = (
-            changes.iter().any(|it| it.risk.is_some()),
-            steps.iter().any(|it| it.stage == Stage::Partitions),
-        );
+        let is_risky = changes.iter().any(|it| it.risk.is_some());
+        let grows = steps.iter().any(|it| it.stage == Stage::Partitions);
         // Scripts for release 0.4 add partitions without --yes.
         if is_risky || !losses.is_empty() || (grows && io::stdin().is_terminal()) {
             let growth = if grows { "New partitions cannot be removed, and keys will move. " } else { "" };

@@ -99,7 +99,8 @@ impl Planner<'_> {
         let views = BTreeSet::from_iter(topics.values().filter_map(|it| it.settings.given.get(ORDER_VIEW)));
         let mut topics = Vec::from_iter(topics);
         topics.sort_by_key(|(name, _)| (views.contains(name), *name));
-        let (mut steps, mut touched_views) = (Vec::new(), BTreeSet::new());
+        let mut steps = Vec::new();
+        let mut touched_views = BTreeSet::new();
         for topics in topics.chunks(DESCRIPTIONS_MAX) {
             let described = self.admin.describe_topics(topics.iter().map(|it| it.0)).await?;
             let configs =
@@ -148,7 +149,9 @@ impl Planner<'_> {
         config: &ConfigDescription,
         brokers: usize,
     ) -> Vec<Step> {
-        let (name, count, lines) = (&present.name, present.partitions.len() as i32, &topic.lines);
+        let name = &present.name;
+        let count = present.partitions.len() as i32;
+        let lines = &topic.lines;
         let (request, changes) =
             configure(ConfigResource::topic(name), "topic", name, &topic.settings, config);
         let mut steps = Vec::new();
@@ -222,7 +225,8 @@ impl Planner<'_> {
         for (clients, Quota { entity, lines, values }) in quotas {
             let (entity, old) =
                 &present.remove(clients).unwrap_or_else(|| (entity.clone(), Default::default()));
-            let (mut request, mut changes) = (QuotaChanges::of(entity.clone()), Vec::new());
+            let mut request = QuotaChanges::of(entity.clone());
+            let mut changes = Vec::new();
             for key in BTreeSet::from_iter(old.keys().chain(values.keys())) {
                 let (old, new) = (old.get(key), values.get(key));
                 request = match new {
@@ -254,9 +258,11 @@ impl Planner<'_> {
         let present = BTreeMap::from_iter(present.into_iter().map(|it| (it.name.clone(), it)));
         let logins = stream::iter(users).map(|user| self.has_password(user, present.get(&user.name)));
         let mut logins = logins.buffered(LOGINS_IN_FLIGHT_MAX).zip(stream::iter(users));
-        let (mut steps, mut untried) = (Vec::new(), 0);
+        let mut steps = Vec::new();
+        let mut untried = 0;
         while let Some((has_password, User { name, lines, password })) = logins.next().await {
-            let (has_password, present) = (has_password?, present.get(name));
+            let has_password = has_password?;
+            let present = present.get(name);
             match password {
                 Ok(_) => untried += usize::from(has_password.is_none()),
                 Err(why) if present.is_some() && !self.set_passwords => {
@@ -317,7 +323,8 @@ impl Planner<'_> {
     async fn acls(&self, wanted: &BTreeMap<Acl, usize>) -> Result<Vec<Step>> {
         let own = self.context.user().map(|it| format!("User:{it}"));
         let is_own = |acl: &Acl| own.as_ref() == Some(&acl.principal);
-        let (mut missing, mut extra) = (wanted.clone(), BTreeMap::<_, Vec<_>>::new());
+        let mut missing = wanted.clone();
+        let mut extra = BTreeMap::<_, Vec<_>>::new();
         for stored in self.admin.describe_acls(AclFilter::all()).await? {
             // No file could keep such an ACL, so its absence is no request to remove it.
             let Some(acl) = acl::as_added(&stored) else { continue };
@@ -380,7 +387,8 @@ fn create(name: &str, topic: &Topic) -> Step {
     let mut shown = topic.settings.given.clone();
     shown.extend(topic.partitions.map(|it| ("partitions".to_owned(), it.to_string())));
     shown.extend(topic.replicas.map(|it| ("replicas".to_owned(), it.to_string())));
-    let (request, changes) = (Request::CreateTopic(name.into(), new), additions("topic", name, &shown));
+    let request = Request::CreateTopic(name.into(), new);
+    let changes = additions("topic", name, &shown);
     Step { stage: Stage::Topics, lines: topic.lines.clone(), request, changes }
 }
 
@@ -406,7 +414,8 @@ fn configure(
     wanted: &Wanted,
     present: &ConfigDescription,
 ) -> (Request, Vec<Change>) {
-    let (mut request, mut changes) = (ConfigChanges::of(resource), Vec::new());
+    let mut request = ConfigChanges::of(resource);
+    let mut changes = Vec::new();
     for (key, new) in wanted.differences(present) {
         request = match &new {
             Some(value) => request.set(&key, value),

@@ -69,7 +69,8 @@ impl Wanted {
 
     /// The settings to change in an existing object. `None` resets one.
     pub fn differences(&self, present: &ConfigDescription) -> BTreeMap<String, Option<String>> {
-        let (own, mut wanted) = (own(present), BTreeMap::new());
+        let own = own(present);
+        let mut wanted = BTreeMap::new();
         let mut of_new = self.defaults_of_omitted_queues(&own);
         of_new.extend(self.of_new());
         // The broker derives the other settings of a view from its topic.
@@ -110,7 +111,8 @@ impl Wanted {
 
     /// The settings that a file must give to describe an existing object.
     pub fn to_export(&self, present: &ConfigDescription) -> Settings {
-        let (mut own, defaults) = (own(present), self.of_new());
+        let mut own = own(present);
+        let defaults = self.of_new();
         for name in self.required.keys() {
             // Ottla does not list the switches of a queue's topics while they are unset.
             own.entry(name.clone()).or_insert_with(|| value(present, name).unwrap_or("false").into());

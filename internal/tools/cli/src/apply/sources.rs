@@ -27,7 +27,11 @@ pub struct SourceFile {
 impl Sources {
     /// `paths` must not be empty.
     pub fn read(paths: &[PathBuf]) -> Result<Self> {
-        let (mut files, mut lines_before, mut bytes, mut tables, mut tokens) = (Vec::new(), 0, 0, 0, 0);
+        let mut files = Vec::new();
+        let mut lines_before = 0;
+        let mut bytes = 0;
+        let mut tables = 0;
+        let mut tokens = 0;
         for path in paths {
             let text = text::read_up_to(path, Fallback::Refuse, MIB_MAX)?;
             if text.trim().is_empty() {

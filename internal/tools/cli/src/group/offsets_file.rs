@@ -127,7 +127,9 @@ impl Columns {
             return Err("this line has too many columns");
         }
         let field = |at: usize| fields.get(at).copied().ok_or("this line has too few columns");
-        let (topic, partition, offset) = (field(self.topic)?, field(self.partition)?, field(self.offset)?);
+        let topic = field(self.topic)?;
+        let partition = field(self.partition)?;
+        let offset = field(self.offset)?;
         let partition = partition.parse().map_err(|_| "the partition is not a whole number")?;
         let offset = offset.parse().ok().filter(|it| *it >= NO_OFFSET);
         Ok((topic, partition, offset.ok_or(WRONG_OFFSET)?))
@@ -143,7 +145,8 @@ fn parse_for_one(text: &str, wanted: &str) -> Result<Plans, Fault> {
 }
 
 fn parse(text: &str, groups: Groups<'_>) -> Result<Plans, Fault> {
-    let (mut plans, mut headed) = (Plans::new(), None::<(Columns, char)>);
+    let mut plans = Plans::new();
+    let mut headed = None::<(Columns, char)>;
     // A line before the headings is a title. If no headings follow, its fault counts.
     let mut title_fault = None;
     let wanted = match groups {
@@ -185,7 +188,8 @@ fn parse(text: &str, groups: Groups<'_>) -> Result<Plans, Fault> {
         if plans.is_empty() {
             match Columns::of_headings(&fields).map_err(|fault| (number, fault))? {
                 Line::Headings(columns) => {
-                    (headed, title_fault) = (Some((columns, separator)), None);
+                    headed = Some((columns, separator));
+                    title_fault = None;
                     continue;
                 }
                 Line::Incomplete(fault) if headed.is_none() => {

@@ -11,7 +11,8 @@ pub async fn ask<'a, T, F: Future<Output = Answers<T>>>(
     mut ids: Vec<&'a str>,
     call: impl Fn(Vec<&'a str>) -> F,
 ) -> Answers<T> {
-    let (mut all, mut portion) = (Vec::new(), PORTION);
+    let mut all = Vec::new();
+    let mut portion = PORTION;
     while !ids.is_empty() {
         let asked = Vec::from_iter(ids.drain(..portion.min(ids.len())));
         let answers = call(asked).await?;

@@ -202,7 +202,8 @@ async fn wanted(admin: &Admin, flags: &Flags, committed: &GroupOffsets) -> Resul
         let (offsets, group) = offsets_file::read(path, &flags.group)?;
         // This is no error, because people copy the offsets of one group to another.
         if let Some(other) = group.filter(|it| *it != flags.group) {
-            let (file, id) = (path.display(), &flags.group);
+            let file = path.display();
+            let id = &flags.group;
             terminal::note(&format!("warning: {file} has the offsets of group {other}, not of group {id}."));
         }
         // This names a topic or a partition that does not exist.

@@ -82,9 +82,12 @@ pub async fn describe(admin: &Admin, named: &[String], context: &Context) -> Res
     }
     let progress = lag::of_described(admin, &groups).await?;
     let rows = groups.into_iter().zip(progress).map(|((id, group), progress)| {
-        let (progress, none) = (context.check(progress), GroupProgress::new());
+        let progress = context.check(progress);
+        let none = GroupProgress::new();
         let known = progress.as_ref().unwrap_or(&none);
-        let (lag, members, offsets) = (total(known, context), members(&group), offsets(&group, known));
+        let lag = total(known, context);
+        let members = members(&group);
+        let offsets = offsets(&group, known);
         (row![id, group.group_type, group.state, group.assignor, lag, members, offsets], progress)
     });
     print(

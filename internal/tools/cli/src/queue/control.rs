@@ -37,7 +37,8 @@ struct Part {
 }
 
 pub async fn set_paused(queue: &str, is_paused: bool, context: &Context) -> Result {
-    let (admin, group) = (&context.admin().await?, ConfigResource::group(queue));
+    let admin = &context.admin().await?;
+    let group = ConfigResource::group(queue);
     lookup::queue(admin, queue).await?;
     if is_paused {
         check_all_can_pause(admin).await?;
@@ -68,11 +69,15 @@ pub async fn purge(queue: &str, consent: Consent, context: &Context) -> Result {
     lookup::queue(admin, queue).await?;
     let brokers = operator::brokers(admin).await?;
     let call = confirm_purge(admin, &brokers, queue, consent).await?;
-    let (mut jobs, mut done, mut all, mut outcome) = (0_usize, 0_usize, None, Ok(()));
+    let mut jobs = 0_usize;
+    let mut done = 0_usize;
+    let mut all = None;
+    let mut outcome = Ok(());
     for broker in brokers {
         let answer = operator::call(admin, broker, &call).await;
         outcome = outcome.and(answer.map(|it: Purged| {
-            (jobs, done) = (jobs.saturating_add(it.jobs), done.saturating_add(it.purged_partitions));
+            jobs = jobs.saturating_add(it.jobs);
+            done = done.saturating_add(it.purged_partitions);
             all = Some(it.partitions);
         }));
     }

@@ -72,7 +72,8 @@ struct Setup<'a> {
 }
 
 pub async fn run(flags: Flags, context: &Context) -> Result {
-    let (admin, queue) = (&context.admin().await?, &flags.queue);
+    let admin = &context.admin().await?;
+    let queue = &flags.queue;
     let begun = lookup::queue_topics(admin, queue).await?;
     let is_new = begun.is_empty();
     let topics = match flags.topic {
@@ -80,7 +81,8 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         topic => vec![topic.unwrap_or_else(|| queue.clone())],
     };
     let (of_group, of_topic): (Vec<_>, Vec<_>) = flags.set.into_iter().partition(|it| is_of_group(&it.0));
-    let (group, mut setup) = (ConfigResource::group(queue), Setup { admin, has_changed: false });
+    let group = ConfigResource::group(queue);
+    let mut setup = Setup { admin, has_changed: false };
     let present = setup.settings(&group, &[WORK_QUEUE, OFFSET_RESET, LETTERS_TOPIC]).await?;
     if present.iter().all(|it| it.name != WORK_QUEUE) {
         return Err(Failure::other("this command needs brokers of Ottla that are newer than 0.3"));
@@ -219,7 +221,8 @@ impl Setup<'_> {
         defaults: &[(&str, &str)],
         given: &[Pair],
     ) -> Result {
-        let (wanted, mut changes) = (merged(defaults, given), Vec::new());
+        let wanted = merged(defaults, given);
+        let mut changes = Vec::new();
         let present = self.settings(resource, &Vec::from_iter(wanted.iter().map(|it| it.0))).await?;
         for (name, value) in wanted {
             match own_value(&present, name) {

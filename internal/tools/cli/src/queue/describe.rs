@@ -59,11 +59,13 @@ pub struct Description {
 }
 
 pub async fn run(mut queues: Vec<String>, context: &Context) -> Result {
-    let (admin, is_named) = (&context.admin().await?, !queues.is_empty());
+    let admin = &context.admin().await?;
+    let is_named = !queues.is_empty();
     if !is_named {
         queues = all_queues(admin, context).await?;
     }
-    let (mut brokers, mut table) = (operator::brokers(admin).await?, Table::new(QUEUE_COLUMNS));
+    let mut brokers = operator::brokers(admin).await?;
+    let mut table = Table::new(QUEUE_COLUMNS);
     for queue in lookup::distinct(&queues) {
         if is_named && context.check(lookup::queue(admin, queue).await).is_none() {
             continue;
@@ -125,7 +127,8 @@ impl Description {
     }
 
     fn into_row(self, queue: &str, members: Option<usize>) -> Vec<Cell> {
-        let (mut row, mut partitions) = (row![queue, members], Table::new(PARTITION_COLUMNS));
+        let mut row = row![queue, members];
+        let mut partitions = Table::new(PARTITION_COLUMNS);
         row.extend(COUNTS.iter().map(|name| Cell::from(self.total(name))));
         for it in &self.partitions {
             let mut cells = row![it["topic"].as_str(), it["partition"].as_i64()];

@@ -37,7 +37,8 @@ struct Part {
 pub async fn run(Flags { queue, count }: Flags, context: &Context) -> Result {
     let admin = &context.admin().await?;
     lookup::queue(admin, &queue).await?;
-    let (mut parts, mut outcome) = (Vec::<Part>::new(), Ok(()));
+    let mut parts = Vec::<Part>::new();
+    let mut outcome = Ok(());
     for broker in operator::brokers(admin).await? {
         let part = operator::call(admin, broker, &json!({ "list_letters": [queue, count] })).await;
         outcome = outcome.and(part.map(|it| parts.push(it)));
@@ -68,8 +69,8 @@ pub async fn run(Flags { queue, count }: Flags, context: &Context) -> Result {
             source["partition"],
             source["offset"]
         );
-        let (time, reason) =
-            (time_cell(it["time"].as_i64(), context.format), it["error"].as_str().or(it["reason"].as_str()));
+        let time = time_cell(it["time"].as_i64(), context.format);
+        let reason = it["error"].as_str().or(it["reason"].as_str());
         let mut cells = row![
             name(it),
             time,

@@ -38,8 +38,8 @@ impl OpenLetters {
 
 pub async fn run(context: &Context) -> Result {
     let admin = &context.admin().await?;
-    let (queues, mut brokers) =
-        (describe::all_queues(admin, context).await?, operator::brokers(admin).await?);
+    let queues = describe::all_queues(admin, context).await?;
+    let mut brokers = operator::brokers(admin).await?;
     let letters = open_letters(admin, &brokers).await;
     let mut table = Table::new(&["queue", "state", "members", "unfinished", "running", "dead_letters"]);
     for queue in &queues {

@@ -61,7 +61,9 @@ struct Answer {
 }
 
 pub async fn list(ListFlags { jobs, count }: ListFlags, context: &Context) -> Result {
-    let (admin, mut call, mut left) = (context.admin().await?, jobs.call(), count);
+    let admin = context.admin().await?;
+    let mut call = jobs.call();
+    let mut left = count;
     let mut table = Table::new(&["due", "target", "partition", "key", "key_base64", "preview"]);
     let last = loop {
         call["limit"] = left.min(PAGE_ITEMS).into();
@@ -95,7 +97,9 @@ pub async fn list(ListFlags { jobs, count }: ListFlags, context: &Context) -> Re
 }
 
 pub async fn cancel(CancelFlags { jobs, all, consent }: CancelFlags, context: &Context) -> Result {
-    let (admin, mut call, mut cancelled) = (context.admin().await?, jobs.call(), 0_i64);
+    let admin = context.admin().await?;
+    let mut call = jobs.call();
+    let mut cancelled = 0_i64;
     if all {
         consent.ask(&format!("Cancel all waiting jobs of {}?", jobs.topic))?;
     }

@@ -131,7 +131,8 @@ impl<'a> Submission<'a> {
 
     /// Sends the schema, and prints the warnings of the answer.
     fn post<T: DeserializeOwned>(&self, before: &str, after: &str) -> Result<T, Refusal> {
-        let (subject, normalize) = (path_segment(&self.flags.subject), self.flags.normalize);
+        let subject = path_segment(&self.flags.subject);
+        let normalize = self.flags.normalize;
         let target =
             format!("{before}/subjects/{subject}{after}?normalize={normalize}&verbose=true&warnings=true");
         let Warned { answer, warnings } = self.registry.call("POST", &target, &self.body)?;

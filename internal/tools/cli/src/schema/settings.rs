@@ -64,8 +64,11 @@ pub fn run(flags: &Flags, registry: &BrokerRegistry, context: &Context) -> Resul
         set_mode(registry, subject, mode.as_deref())?;
     }
     let effective = |kind| registry.get::<Value>(&(path(kind, subject) + "?defaultToGlobal=true"));
-    let (config, mode) = (effective("config")?, effective("mode")?);
-    let (subject, level, mode) = (flags.subject.as_ref(), config[LEVEL].as_str(), mode["mode"].as_str());
+    let config = effective("config")?;
+    let mode = effective("mode")?;
+    let subject = flags.subject.as_ref();
+    let level = config[LEVEL].as_str();
+    let mode = mode["mode"].as_str();
     context.print(&match config[POLICY].as_str() {
         None => Table::of(&["subject", "level", "mode"], [row![subject, level, mode]]),
         policy => Table::of(&["subject", "level", "mode", "policy"], [row![subject, level, mode, policy]]),

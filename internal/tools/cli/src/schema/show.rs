@@ -135,7 +135,9 @@ fn as_flag(Reference { name, subject, version }: &Reference) -> String {
 
 /// Lays JSON out. A parser would sort its keys and round its numbers.
 fn indented(json: &str) -> String {
-    let (mut text, mut depth, mut chars) = (String::new(), 0usize, json.chars().peekable());
+    let mut text = String::new();
+    let mut depth = 0usize;
+    let mut chars = json.chars().peekable();
     let line = |depth: usize| format!("\n{}", "  ".repeat(depth.min(INDENT_MAX)));
     while let Some(char) = chars.next() {
         if matches!(char, '}' | ']') {

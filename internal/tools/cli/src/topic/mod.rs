@@ -233,7 +233,8 @@ async fn alter(admin: &Admin, flags: Alter, context: &Context) -> Result {
 }
 
 async fn grow(admin: &Admin, topic: &TopicDescription, total: i32) -> Result {
-    let (name, count) = (&topic.name, topic.partitions.len());
+    let name = &topic.name;
+    let count = topic.partitions.len();
     if count > total as usize {
         return Err(Failure::usage(format!(
             "topic {name} has {count} partitions, and the number can only grow"

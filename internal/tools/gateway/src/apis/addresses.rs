@@ -24,7 +24,8 @@ pub(super) async fn pass_response(connection: &mut Connection, call: Call) -> Re
         (ApiKey::PRODUCE, 10..) => Addresses::in_produce,
         _ => return connection.pass_response(&call).await,
     };
-    let (frame, addresses) = (connection.response(&call).await?, connection.addresses.clone());
+    let frame = connection.response(&call).await?;
+    let addresses = connection.addresses.clone();
     let Shared { translator, cluster, notices, .. } = &*connection.shared;
     let rewritten = translator
         .run(frame.bytes().len(), Arc::new(move |allowance| rewrite(&addresses, allowance, &call, &frame)))

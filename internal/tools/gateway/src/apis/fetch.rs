@@ -40,7 +40,8 @@ pub(super) async fn serve(connection: &mut Connection, call: Call, head: Head) -
     let bytes_max = connection.fetches.bytes_max(most);
     let response = hurry(request.pool(), Box::pin(fetch(connection, &call, &request, bytes_max))).await?;
     drop(request);
-    let (bytes, since) = (response.bytes().len(), Instant::now());
+    let bytes = response.bytes().len();
+    let since = Instant::now();
     connection.client.send(response).await?;
     connection.fetches.note_sent(bytes_max, bytes, since.elapsed());
     Ok(())
@@ -132,10 +133,13 @@ impl Attempt {
         let mut response: FetchResponse = allowance.response(frame, VERSION)?;
         // Records can grow in the conversion.
         let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(2 * self.bytes_max);
-        let (mut bytes, mut has_error, mut has_more) = (0, false, false);
+        let mut bytes = 0;
+        let mut has_error = false;
+        let mut has_more = false;
         for topic in &mut response.responses {
             for partition in &mut topic.partitions {
-                let (name, index) = (&topic.topic, partition.partition_index);
+                let name = &topic.topic;
+                let index = partition.partition_index;
                 // In a fetch session, the request leaves out the partitions that have not changed.
                 let (from, partition_max) = asked.get(name, index).unwrap_or((0, i32::MAX));
                 let left = bytes_max.saturating_sub(bytes);

@@ -41,7 +41,8 @@ impl Wanted {
         allowance: &Allowance,
         mut records: Bytes,
     ) -> Result<(Vec<u8>, Offset), ConvertError> {
-        let (mut all, mut next) = (Vec::new(), self.from);
+        let mut all = Vec::new();
+        let mut next = self.from;
         let allowance_bytes = allowance.for_records(false)? / COPIES;
         while !records.is_empty() {
             let step = self.step(allowance, all.capacity(), &records).and_then(|step| {
@@ -108,7 +109,8 @@ mod tests {
 
     #[test]
     fn a_log_may_have_all_three_formats() {
-        let (v0, v1) = (Some(MessageFormat::V0), Some(MessageFormat::V1));
+        let v0 = Some(MessageFormat::V0);
+        let v1 = Some(MessageFormat::V1);
         let log = |formats: &[Option<MessageFormat>]| -> Vec<u8> {
             let record = |(format, offset): (&Option<_>, _)| {
                 let mut batch = BatchBuilder::new().base_offset(Offset(offset));

@@ -80,7 +80,8 @@ async fn find(connection: &mut Connection, call: &Call, request: &Frame) -> Resu
     if connection.has_login {
         return Ok(Coordinator::Own);
     }
-    let (header, request) = (call.clone(), request.clone());
+    let header = call.clone();
+    let request = request.clone();
     let question = move |allowance: &mut Allowance| {
         // Both requests start with the group, which is all that FindCoordinator 0 consists of.
         let body = RequestFrame::decode(&request.content())?.body;
@@ -101,19 +102,22 @@ async fn find(connection: &mut Connection, call: &Call, request: &Frame) -> Resu
 async fn exchange(connection: &mut Connection, call: &Call, request: &Frame) -> Result<(Frame, bool)> {
     let (version, up, down) =
         steps(call.api_key).ok_or(Error::Unsupported(call.api_key, call.api_version))?;
-    let (header, frame) = (call.clone(), request.clone());
+    let header = call.clone();
+    let frame = request.clone();
     connection
         .ask(request.bytes().len(), Arc::new(move |allowance| up(allowance, &header, &frame, version)))
         .await?;
     let response = connection.response(call).await?;
-    let (size, can_move_on) = (response.bytes().len(), !connection.has_login);
+    let size = response.bytes().len();
+    let can_move_on = !connection.has_login;
     let is_temporary = move |code| match code {
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS | ErrorCode::COORDINATOR_NOT_AVAILABLE => true,
         ErrorCode::NOT_COORDINATOR => can_move_on,
         _ => false,
     };
     let found = Arc::new(AtomicBool::new(false));
-    let (header, noted) = (call.clone(), found.clone());
+    let header = call.clone();
+    let noted = found.clone();
     let translation = move |allowance: &mut Allowance| {
         let has_temporary = if header.api_key == ApiKey::OFFSET_COMMIT {
             let topics = allowance.response::<OffsetCommitResponse>(&response, version)?.topics;

@@ -56,7 +56,8 @@ async fn ask(
     request: &Frame,
     timestamp: Option<i64>,
 ) -> Result<Frame> {
-    let (header, frame) = (call.clone(), request.clone());
+    let header = call.clone();
+    let frame = request.clone();
     let translation = move |allowance: &mut Allowance| {
         let mut request: ListOffsetsRequest = allowance.request(&frame)?;
         for partition in request.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
@@ -86,15 +87,16 @@ fn combine(
             )?;
         }
     }
-    let (starts, ends) = (offsets(allowance, starts)?, offsets(allowance, ends)?);
+    let starts = offsets(allowance, starts)?;
+    let ends = offsets(allowance, ends)?;
     let mut response: ListOffsetsResponse = allowance.response(found, VERSION)?;
     for topic in &mut response.topics {
         for partition in &mut topic.partitions {
             allowance.take(LIST_BYTES)?;
             let partition_index = partition.partition_index;
             let of = |map: &PartitionMap<i64>| map.get(&topic.name, partition_index);
-            let (mut error_code, mut old_style_offsets) =
-                (known_error(partition.error_code, NEWEST_OLD_ERROR), Vec::new());
+            let mut error_code = known_error(partition.error_code, NEWEST_OLD_ERROR);
+            let mut old_style_offsets = Vec::new();
             match (of(&starts), of(&ends), of(&counts)) {
                 _ if !error_code.is_none() => {}
                 (Some(start), Some(end), Some(count)) => {

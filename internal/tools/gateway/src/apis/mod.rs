@@ -43,7 +43,8 @@ const NEWEST_OLD_ERROR: ErrorCode = ErrorCode::POLICY_VIOLATION;
 /// Serves the request that begins with `head`. Returns the start of the next one.
 pub(crate) async fn serve(connection: &mut Connection, mut head: Head) -> Result<Head> {
     let (call, has_response) = parse(&head)?;
-    let (key, version) = (call.api_key, call.api_version);
+    let key = call.api_key;
+    let version = call.api_version;
     if version < 0 || (key != ApiKey::API_VERSIONS && Some(version) > api_versions::newest(key)) {
         return Err(Error::Unsupported(key, version));
     }

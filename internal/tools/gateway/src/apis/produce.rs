@@ -49,8 +49,10 @@ pub(super) async fn serve(connection: &mut Connection, call: Call, head: Head, h
     connection.check_admitted(&call).await?;
     let request = connection.request(&call, head).await?;
     let withheld = Arc::new(OnceLock::new());
-    let (header, frame, shared, noted) =
-        (call.clone(), request.clone(), connection.shared.clone(), withheld.clone());
+    let header = call.clone();
+    let frame = request.clone();
+    let shared = connection.shared.clone();
+    let noted = withheld.clone();
     let translation = move |allowance: &mut Allowance| {
         let mut request = allowance.request(&frame)?;
         let withheld = convert(allowance, &mut request, &shared.notices)?;

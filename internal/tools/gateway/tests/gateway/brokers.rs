@@ -54,7 +54,8 @@ fn no_response_names_the_address_of_a_broker() {
 
 #[test]
 fn ports_survive_a_restart() {
-    let (cluster, dir) = (Cluster::builder().nodes(3).topic("t", 1).start(), tempfile::tempdir().unwrap());
+    let cluster = Cluster::builder().nodes(3).topic("t", 1).start();
+    let dir = tempfile::tempdir().unwrap();
     cluster.move_leader("t", 0, 3);
     cluster.move_coordinator("g", 3);
     let start = || Running::start(cluster.address(1), |it| it.state = Some(dir.path().join("ports")));

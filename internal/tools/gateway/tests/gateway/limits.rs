@@ -32,7 +32,8 @@ fn frames_without_a_translation_may_exceed_the_pools() {
     let cluster = Cluster::builder().start();
     cluster.create_topic_with("t", 1, &[("max.message.bytes", "9000000")]);
     let gateway = Running::start(cluster.address(1), |_| {});
-    let (mut client, batch) = (gateway.client(0), [batch(Compression::None, &[&"a".repeat(5 << 20)])]);
+    let mut client = gateway.client(0);
+    let batch = [batch(Compression::None, &[&"a".repeat(5 << 20)])];
     assert_eq!(outcomes(client.call(7, &produce(1, &batch))), [Ok(0)]);
     assert!(fetched(client.call(10, &fetch(&[0], 100))) == cluster.batches("t", 0)[0].bytes());
 }

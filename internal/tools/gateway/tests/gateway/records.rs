@@ -49,7 +49,8 @@ fn a_damaged_partition_fails_alone() {
     let (cluster, _gateway, mut client) = start(1);
     let mut damaged = message("a").to_vec();
     *damaged.last_mut().unwrap() ^= 1;
-    let (records, corrupt) = ([damaged.into(), message("b"), Bytes::new()], Err(ErrorCode::CORRUPT_MESSAGE));
+    let records = [damaged.into(), message("b"), Bytes::new()];
+    let corrupt = Err(ErrorCode::CORRUPT_MESSAGE);
     assert_eq!(outcomes(client.call(1, &produce(1, &records))), [corrupt, Ok(0), Ok(-1)]);
     assert_eq!(outcomes(client.call(1, &produce(1, &records[..1]))), [corrupt]);
     // A compressed message must be the only one. A retry would not help.
@@ -66,7 +67,8 @@ fn pipelined_requests_keep_their_order_with_and_without_acks() {
     let (cluster, gateway, mut client) = start(1);
     let mut pending = Vec::new();
     for offset in 0..30 {
-        let (version, acks) = ([0, 3, 12][offset % 3], offset as i16 % 2);
+        let version = [0, 3, 12][offset % 3];
+        let acks = offset as i16 % 2;
         let records = if version == 0 { message("a") } else { batch(Compression::None, &["a"]) };
         let sent = client.send(version, &produce(acks, &[records]));
         pending.extend((acks == 1).then_some((sent, offset as i64)));
@@ -90,7 +92,8 @@ fn old_consumers_pass_control_batches_and_compacted_ends() {
 
     // After the marker at the end, the fetch waits for a record.
     let mut request = fetch(&[32], 100);
-    (request.min_bytes, request.max_wait_ms) = (1, 60_000);
+    request.min_bytes = 1;
+    request.max_wait_ms = 60_000;
     assert_eq!(fetched(client.call(1, &request)), "");
     let waiting = client.send(1, &request);
     std::thread::sleep(std::time::Duration::from_millis(100));
@@ -113,7 +116,8 @@ fn each_partition_gets_its_turn_with_batches_above_the_fetch_size() {
 #[test]
 fn clients_get_errors_that_they_know() {
     let (cluster, _gateway, mut client) = start(1);
-    let (storage, not_leader) = (ErrorCode::KAFKA_STORAGE_ERROR, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    let storage = ErrorCode::KAFKA_STORAGE_ERROR;
+    let not_leader = ErrorCode::NOT_LEADER_OR_FOLLOWER;
     for (sent, told) in [
         (storage, not_leader),
         (ErrorCode::INVALID_RECORD, ErrorCode::INVALID_RECORD),

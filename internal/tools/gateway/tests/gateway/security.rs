@@ -64,7 +64,9 @@ fn the_cluster_checks_the_login_and_the_permissions_of_each_client() {
 
 #[test]
 fn the_gateway_logs_in_and_renews_its_session_with_tls_on_both_sides() {
-    let (inner, outer, session) = (Authority::new(), Authority::new(), Duration::from_secs(2));
+    let inner = Authority::new();
+    let outer = Authority::new();
+    let session = Duration::from_secs(2);
     let broker = Security { tls: Some(inner.server()), session: Some(session), ..security() }.start();
     let tls = outer.server();
     let gateway = Running::start(broker.address(), |config| {

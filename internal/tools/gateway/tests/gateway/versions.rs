@@ -148,18 +148,24 @@ fn permissions_and_directories_work_in_version_0() {
     let gateway = Running::start(broker.address(), |_| {});
     let mut client = gateway.client(0);
     let mut acl = new!(AclCreation { resource_type: 2, operation: 3, permission_type: 3 });
-    (acl.resource_name, acl.principal, acl.host) = ("t".into(), "User:a".into(), "*".into());
+    acl.resource_name = "t".into();
+    acl.principal = "User:a".into();
+    acl.host = "*".into();
     assert_eq!(
         client.call(0, &new!(CreateAclsRequest { creations: vec![acl] })).results[0].error_code,
         ErrorCode::NONE
     );
 
     let mut all = new!(DescribeAclsRequest { resource_type_filter: 1, operation: 1, permission_type: 1 });
-    (all.resource_name_filter, all.principal_filter, all.host_filter) = (None, None, None);
+    all.resource_name_filter = None;
+    all.principal_filter = None;
+    all.host_filter = None;
     assert_eq!(client.call(0, &all).resources[0].acls[0].principal, "User:a");
 
     let mut all = new!(DeleteAclsFilter { resource_type_filter: 1, operation: 1, permission_type: 1 });
-    (all.resource_name_filter, all.principal_filter, all.host_filter) = (None, None, None);
+    all.resource_name_filter = None;
+    all.principal_filter = None;
+    all.host_filter = None;
     let deleted = client.call(0, &new!(DeleteAclsRequest { filters: vec![all] }));
     assert_eq!(deleted.filter_results[0].matching_acls[0].resource_name, "t");
 

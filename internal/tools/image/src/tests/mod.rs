@@ -52,7 +52,8 @@ impl Setup {
 
     #[track_caller]
     fn start(&self, entry: Entry<'_>) -> Started {
-        let (container, mut findings) = (self.container(), Findings::default());
+        let container = self.container();
+        let mut findings = Findings::default();
         let start = prepare(&container, entry, &mut findings);
         assert_eq!(findings.refusals, [""; 0]);
         let start = start.unwrap();

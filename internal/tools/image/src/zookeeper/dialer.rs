@@ -48,7 +48,8 @@ impl Dialer {
         loop {
             self.pause = PAUSE_MAX.min(self.pause + self.pause / 25);
             if Arc::strong_count(&self.server) <= LOOKUPS_MAX {
-                let (server, sender) = (self.server.clone(), sender.clone());
+                let server = self.server.clone();
+                let sender = sender.clone();
                 // After any failure, the next round tries again.
                 let _ = thread::Builder::new().name("zookeeper-name".into()).spawn(move || {
                     if let Ok(addresses) = server.to_socket_addrs() {

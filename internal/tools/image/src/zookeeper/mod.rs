@@ -28,7 +28,9 @@ const FRAME_BYTES_MAX: usize = 4096;
 
 /// Reads the bytes as answers, and as requests. Returns whether they begin with the data of a node.
 pub fn parse_frames(input: &[u8]) -> bool {
-    let (mut requests, mut created, nodes) = (input, None, stand_in::Nodes::default());
+    let mut requests = input;
+    let mut created = None;
+    let nodes = stand_in::Nodes::default();
     while let Ok(request) = Fields::receive(&mut requests) {
         drop(stand_in::respond(request, &nodes, &mut created));
     }
@@ -125,7 +127,8 @@ mod tests {
     fn changed_frames_cause_no_panic_and_no_large_field() {
         let request = |operation| Frame::default().int(1).int(operation).bytes(b"/a").bytes(b"data").0;
         let requests = [CREATE, GET_DATA, SET_DATA].map(|it| Frame::default().bytes(&request(it)).0);
-        let (valid, random) = ([answer(1, OK), requests.concat()].concat(), SeededRandom::new(1));
+        let valid = [answer(1, OK), requests.concat()].concat();
+        let random = SeededRandom::new(1);
         let below = |end: usize| usize::from(random.next_16()[0]) % end;
         for _ in 0..10_000 {
             let mut input = valid.clone();

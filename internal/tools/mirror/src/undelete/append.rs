@@ -100,11 +100,13 @@ impl<'a> Appender<'a> {
         points: &[i64],
         placement: &mut Placement,
     ) -> Result {
-        let (mirror, partition) = (self.mirror, (self.topic.source.name.clone(), number));
+        let mirror = self.mirror;
+        let partition = (self.topic.source.name.clone(), number);
         self.scan(number, placement).await?;
         let mut request = Request::new(self.producers[0], length(&placement.appended));
         let mut batches = Batches::of(&mirror.source, partition, old, copy::patience(mirror))?;
-        let (mut points, mut rank) = (points.iter().peekable(), 0);
+        let mut points = points.iter().peekable();
+        let mut rank = 0;
         while let Some(batch) = batches.next().await.map_err(in_source)? {
             let (start, end) = (batch.header().base_offset.0, batch.header().next_offset().0);
             while let Some(point) = points.next_if(|it| **it < end) {
@@ -134,7 +136,8 @@ impl<'a> Appender<'a> {
     /// Finds the command's batches up to the present end of a partition.
     pub async fn scan(&self, number: i32, placement: &mut Placement) -> Result {
         let offsets = self.offsets_from(number, placement.scanned).await?;
-        let (mirror, partition) = (self.mirror, self.topic.copy_of(number));
+        let mirror = self.mirror;
+        let partition = self.topic.copy_of(number);
         let mut batches = Batches::of(&mirror.target, partition, offsets.clone(), copy::patience(mirror))?;
         let mut written = [length(&placement.appended), length(&placement.repeated)];
         while let Some(batch) = batches.next().await? {
@@ -161,8 +164,9 @@ impl<'a> Appender<'a> {
     }
 
     pub async fn write(&self, number: i32, request: Request) -> Result {
-        let (admin, name, bytes) =
-            (self.mirror.target.admin(), &self.topic.target.name, request.bytes.len() as u64);
+        let admin = self.mirror.target.admin();
+        let name = &self.topic.target.name;
+        let bytes = request.bytes.len() as u64;
         if request.is_empty() {
             return Ok(());
         }

@@ -48,8 +48,8 @@ pub async fn records(
     is_tiered: bool,
     can_append: bool,
 ) -> Result<Result<Progresses, String>> {
-    let (copied, (assignments, receiver)) =
-        (Copied { keeps_gaps: true, ..Copied::default() }, mpsc::channel(1));
+    let copied = Copied { keeps_gaps: true, ..Copied::default() };
+    let (assignments, receiver) = mpsc::channel(1);
     let mut displaced = Displaced { is_allowed: can_append, partitions: Progresses::new() };
     let (copying, outcome) = tokio::join!(
         copier::run(mirror, &copied, receiver),
@@ -107,7 +107,9 @@ async fn supervise(
     (copied, displaced): (&Copied, &mut Displaced),
     assignments: mpsc::Sender<Assignment>,
 ) -> Result<Result<(), String>> {
-    let (mut least_lag, mut moved_at, mut noted_at) = (i64::MAX, Instant::now(), Instant::now());
+    let mut least_lag = i64::MAX;
+    let mut moved_at = Instant::now();
+    let mut noted_at = Instant::now();
     let name = &topic.target.name;
     let mut show = |line: &str| {
         if noted_at.elapsed() < LINE_INTERVAL {
@@ -117,7 +119,9 @@ async fn supervise(
             noted_at = Instant::now();
         }
     };
-    let (mut space_due, mut waited_at, mut is_full) = (Instant::now(), Instant::now(), false);
+    let mut space_due = Instant::now();
+    let mut waited_at = Instant::now();
+    let mut is_full = false;
     copied.pause_at.set(Some(0));
     // If the copier has ended, it reports why.
     while !assignments.is_closed() {
@@ -132,7 +136,8 @@ async fn supervise(
             Some(Round::Disturbed(how)) => return Ok(Err(how)),
             Some(Round::Lag(0)) => break,
             Some(Round::Lag(lag)) if lag < least_lag => {
-                (least_lag, moved_at) = (lag, Instant::now());
+                least_lag = lag;
+                moved_at = Instant::now();
                 show(&format!("copying: {} MiB done, {lag} offsets left", copied.bytes.get() >> 20));
             }
             _ if is_full && is_tiered && moved_at.elapsed() < EVICTION_MAX => {
@@ -162,14 +167,16 @@ async fn round(
     (copied, displaced): (&Copied, &mut Displaced),
     assignments: &mpsc::Sender<Assignment>,
 ) -> Result<Round> {
-    let (topics, name) = (Topics::from([(topic.source.name.clone(), topic.clone())]), &topic.target.name);
+    let topics = Topics::from([(topic.source.name.clone(), topic.clone())]);
+    let name = &topic.target.name;
     let is_stopped =
         |it: &Partition| !copied.running.borrow().contains(it) && !displaced.partitions.contains_key(it);
     let stopped = Vec::from_iter(topic.partitions().filter(is_stopped));
     let mut found = progress::find(mirror, &topics, &stopped).await?;
     for (partition, progress) in &mut found {
         let kept = end_of_copy(mirror, partition, progress).await?;
-        (progress.conflict, progress.map) = (None, OffsetMap::identity(kept));
+        progress.conflict = None;
+        progress.map = OffsetMap::identity(kept);
     }
     // This follows the search, whose result could otherwise describe a successor of the topic.
     if is_replaced(mirror, topic).await? {
@@ -193,7 +200,8 @@ async fn round(
     let mut lag = 0_i64;
     let ends = read::offsets(&mirror.source, &partitions, Edge::End).await.map_err(in_source)?;
     for (partition, end) in partitions.iter().zip(ends) {
-        let (end, progresses) = (end.map_err(in_source)?, copied.progresses.borrow());
+        let end = end.map_err(in_source)?;
+        let progresses = copied.progresses.borrow();
         lag = lag.saturating_add(progresses.get(partition).map_or(end.max(1), |it| it.lag(end)));
     }
     Ok(Round::Lag(lag))

@@ -64,7 +64,9 @@ pub fn have_values(original: &Original<'_>) -> bool {
 /// Fails if a key could get records in two partitions, which have no common order. The topic gets the partitions that it lacks, so
 /// a smaller one is fine until it has a record with a key.
 pub async fn check_partitions(mirror: &Mirror, Topic { source, target, .. }: &Topic) -> Result {
-    let (name, old, new) = (&target.name, source.partitions, target.partitions);
+    let name = &target.name;
+    let old = source.partitions;
+    let new = target.partitions;
     if old == new
         || (new < old && !has_keys(mirror, &mirror.target, target).await?)
         || !has_keys(mirror, &mirror.source, source).await.map_err(in_source)?
@@ -96,7 +98,8 @@ pub async fn let_new_records_win(appender: &Appender<'_>, placements: &mut [Plac
 
 impl Part<'_> {
     async fn settle(&self, partition: i32, placement: &mut Placement) -> Result {
-        let (mut contest, mut from) = (Contest::new(), placement.kept);
+        let mut contest = Contest::new();
+        let mut from = placement.kept;
         loop {
             self.read(partition, from..placement.scanned, &mut |it| self.judge(it, placement, &mut contest))
                 .await?;
@@ -131,7 +134,8 @@ impl Part<'_> {
 
     /// Writes as many of the records at these offsets as one request takes.
     async fn repeat(&self, offsets: &[i64], partition: i32, placement: &Placement) -> Result {
-        let (mut request, mut outcome) = (self.appender.repetition(placement), Ok(()));
+        let mut request = self.appender.repetition(placement);
+        let mut outcome = Ok(());
         let mut add = |record: &Record| {
             if offsets.binary_search(&record.offset()).is_ok() {
                 match batch_of(record) {
@@ -151,8 +155,8 @@ impl Part<'_> {
 
     /// The offsets must have been scanned, so that no open transaction ends the read early.
     async fn read(&self, partition: i32, offsets: Range<i64>, each: &mut dyn FnMut(&Record)) -> Result {
-        let (mirror, ranges) =
-            (self.appender.mirror, [(self.appender.topic.copy_of(partition), offsets)].into());
+        let mirror = self.appender.mirror;
+        let ranges = [(self.appender.topic.copy_of(partition), offsets)].into();
         let mut each = |_: &Partition, record: &Record| each(record);
         read::ranges(&mirror.target, ranges, mirror.timeout, &mut each)
             .await?
@@ -183,7 +187,9 @@ async fn has_keys(mirror: &Mirror, kafka: &Kafka, topic: &Side) -> Result<bool> 
     let starts = read::offsets(kafka, &partitions, Edge::Start).await?;
     let ends = read::offsets(kafka, &partitions, Edge::End).await?;
     for (partition, (start, end)) in partitions.iter().zip(starts.into_iter().zip(ends)) {
-        let (mut from, end, mut is_found) = (start?, end?, false);
+        let mut from = start?;
+        let end = end?;
+        let mut is_found = false;
         while from < end {
             terminal::progress(&format!("looking for keys in {}, at offset {from}", read::name(partition)));
             let next = end.min(from.saturating_add(OFFSETS_PER_SEARCH));
@@ -201,9 +207,12 @@ async fn has_keys(mirror: &Mirror, kafka: &Kafka, topic: &Side) -> Result<bool> 
 }
 
 fn batch_of(record: &Record) -> Result<RecordBatch> {
-    let (headers, mut builder) = (Vec::from_iter(record.headers()), BatchBuilder::new());
+    let headers = Vec::from_iter(record.headers());
+    let mut builder = BatchBuilder::new();
     let headers = Vec::from_iter(headers.iter().map(|it| NewHeader { key: &it.name, value: it.value }));
-    let (timestamp, key, value) = (TimestampMs(record.timestamp()), record.key(), record.value());
+    let timestamp = TimestampMs(record.timestamp());
+    let key = record.key();
+    let value = record.value();
     let built =
         builder.push(&NewRecord { timestamp, key, value, headers: &headers }).and_then(|()| builder.build());
     RecordBatch::parse(built.map_err(Failure::other)?).map_err(Failure::other)

@@ -47,7 +47,8 @@ impl Mark {
 
     fn parse(text: &str) -> Option<Self> {
         let [moment, original, ref rest @ ..] = Vec::from_iter(text.split(' '))[..] else { return None };
-        let (moment, original) = (moment.parse().ok()?, original.into());
+        let moment = moment.parse().ok()?;
+        let original = original.into();
         let [partitions, groups, paused @ ..] = rest else {
             return Some(Self { moment, original, partitions_before: 0, groups: None, paused: None });
         };

@@ -169,13 +169,15 @@ impl<'a> Destination<'a> {
             timeout: context.timeout(),
         };
         let Some(mark) = self.begin(original).await? else { return Ok(Outcome::Taken) };
-        let (calls, cluster_flags) = (self.calls.as_ref(), &*context.cluster_flags);
+        let calls = self.calls.as_ref();
+        let cluster_flags = &*context.cluster_flags;
         Steps { mirror, calls, original, name: self.name, cluster_flags }.run(mark).await
     }
 
     /// The mark for this run, which may not be stored yet. `None` if the topic must not get the records.
     async fn begin(&self, original: &Original<'_>) -> Result<Option<Mark>> {
-        let (admin, moment) = (self.kafka.admin(), original.moment);
+        let admin = self.kafka.admin();
+        let moment = original.moment;
         let new =
             Mark { moment, original: original.name.into(), partitions_before: 0, groups: None, paused: None };
         // Clients and other runs may have been active while the backup was opened.

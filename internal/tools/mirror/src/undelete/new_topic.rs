@@ -45,12 +45,14 @@ pub async fn create(admin: &Admin, name: &str, original: &Original<'_>) -> Resul
         let empty = NewTopic::new(name).partitions(original.partition_bytes.len() as i32);
         original.settings.iter().filter(|it| is_kept(it.0)).fold(empty, |topic, it| topic.setting(it.0, it.1))
     };
-    let (mut topic, mut is_tiered) = (without(&[]), was_tiered(original));
+    let mut topic = without(&[]);
+    let mut is_tiered = was_tiered(original);
     if is_tiered
         && admin.validate_topic(topic.clone()).await.is_err_and(|it| it.code_name() == Some("INVALID_CONFIG"))
     {
         terminal::note(&format!("warning: this broker refuses {TIERING}, so all records stay on its disk"));
-        (topic, is_tiered) = (without(&[TIERING]), false);
+        topic = without(&[TIERING]);
+        is_tiered = false;
     }
     if !is_tiered {
         space::check(admin, name, original).await?;
@@ -84,7 +86,8 @@ pub fn is_plain(present: &ConfigDescription) -> bool {
 /// Makes compaction wait, and lifts each limit that could delete records within [`GRACE`]. Only then does a topic that a client has
 /// created get the old settings.
 pub async fn prepare(mirror: &Mirror, topic: &Topic, original: &Original<'_>, is_recreated: bool) -> Result {
-    let (name, resource) = (&topic.target.name, ConfigResource::topic(&*topic.target.name));
+    let name = &topic.target.name;
+    let resource = ConfigResource::topic(&*topic.target.name);
     let present = settings(&mirror.target.admin(), name).await?;
     let old = |setting: &str| original.settings.get(setting).map(String::as_str).filter(|_| is_recreated);
     let mut changes = Vec::new();

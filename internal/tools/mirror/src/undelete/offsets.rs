@@ -119,9 +119,11 @@ pub async fn restore(
     cluster_flags: &str,
 ) -> Result<Restored> {
     let present = groups::read_one(&mirror.target, group, old.is_share, false).await?;
-    let (mut changes, mut repeats) = (Vec::<(Partition, Commit)>::new(), 0);
+    let mut changes = Vec::<(Partition, Commit)>::new();
+    let mut repeats = 0;
     for ((_, number), commit) in &old.commits {
-        let (partition, placement) = (topic.copy_of(*number), &placements[*number as usize]);
+        let partition = topic.copy_of(*number);
+        let placement = &placements[*number as usize];
         let now = present.get(&partition);
         let (offset, ahead) = pass_read_records(placement, now.map_or(0, |it| it.offset), commit.offset);
         repeats += ahead;
@@ -180,8 +182,10 @@ struct Readers {
 
 impl Readers {
     async fn of(mirror: &Mirror, topic: &Topic, old: &BTreeMap<String, Offsets>) -> Result<Self> {
-        let (admin, name) = (mirror.target.admin(), &topic.target.name);
-        let (mut readers, mut ids) = (Self::default(), Vec::new());
+        let admin = mirror.target.admin();
+        let name = &topic.target.name;
+        let mut readers = Self::default();
+        let mut ids = Vec::new();
         let mut listed = admin.list_groups().await?;
         listed.failures.pop().map_or(Ok(()), |(_, error)| Err(error))?;
         for group in listed.groups.into_iter().filter(|it| ![MARK_GROUP, OWN_GROUP].contains(&&*it.id)) {

@@ -54,9 +54,11 @@ impl Placement {
     /// The present offsets of a range of old ones. If the partition has appended records, both ends need a rank.
     pub fn translate(&self, old: Range<i64>) -> Vec<Range<i64>> {
         let rank = |offset| self.ranks.get(&offset).copied().unwrap_or(0);
-        let (mut ranges, mut before) = (Vec::new(), 0);
+        let mut ranges = Vec::new();
+        let mut before = 0;
         ranges.push(old.start..old.end.min(self.kept));
-        let (first, end) = (rank(old.start), rank(old.end));
+        let first = rank(old.start);
+        let end = rank(old.end);
         for run in &self.appended {
             ranges.push(run.start + (first - before).max(0)..run.end.min(run.start + end - before));
             before += run.end - run.start;

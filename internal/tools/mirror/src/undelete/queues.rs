@@ -31,7 +31,8 @@ pub struct Queue {
 
 impl Queue {
     pub async fn read(mirror: &Mirror, topic: &Topic, name: &str) -> Result<Self> {
-        let (calls, mut finished) = (Calls::to(mirror.source.admin()).await?, Vec::new());
+        let calls = Calls::to(mirror.source.admin()).await?;
+        let mut finished = Vec::new();
         for partition in 0..topic.source.partitions {
             finished.push(calls.finished_jobs(name, &topic.source, partition).await.map_err(in_source)?);
         }
@@ -53,11 +54,13 @@ impl Queue {
         topic: &Topic,
         mark: &Mark,
     ) -> Result {
-        let (name, resource) = (quoted(&self.name), ConfigResource::group(&*self.name));
+        let name = quoted(&self.name);
+        let resource = ConfigResource::group(&*self.name);
         if calls.is_some() || self.stays_paused(mark) {
             settings::alter(mirror, &resource, &[(PAUSED, Some("true"))]).await?;
         }
-        let (present, mut changes) = (settings_of(&mirror.target, &self.name).await?, Vec::new());
+        let present = settings_of(&mirror.target, &self.name).await?;
+        let mut changes = Vec::new();
         for (setting, value) in
             self.settings.iter().filter(|it| it.0 != PAUSED && present.get(it.0) != Some(it.1))
         {

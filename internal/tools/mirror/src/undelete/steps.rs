@@ -50,7 +50,8 @@ struct Readers {
 impl Steps<'_> {
     pub async fn run(&self, mut mark: Mark) -> Result<Outcome> {
         let Self { mirror, original, name, .. } = *self;
-        let (admin, topic) = (mirror.target.admin(), self.topic().await?);
+        let admin = mirror.target.admin();
+        let topic = self.topic().await?;
         let mut readers = Readers {
             groups: offsets::find(mirror, &topic).await?,
             queues: Vec::new(),
@@ -93,13 +94,16 @@ impl Steps<'_> {
         }
         new_topic::finish(mirror, name, original, self.cluster_flags).await?;
         self.resume(&readers, &mark).await?;
-        let (partitions, mut offsets, mut ends) = (Vec::from_iter(topic.partitions()), 0, 0);
+        let partitions = Vec::from_iter(topic.partitions());
+        let mut offsets = 0;
+        let mut ends = 0;
         let starts = read::offsets(&mirror.source, &partitions, Edge::Start).await?;
         for (start, end) in
             starts.into_iter().zip(read::offsets(&mirror.source, &partitions, Edge::End).await?)
         {
             let end = end?;
-            (offsets, ends) = (offsets + end - start?, ends + end);
+            offsets = offsets + end - start?;
+            ends += end;
         }
         // The broker must refuse a second undelete before the mark goes. A run that continues needs the mirror's progress.
         if let Some(calls) = self.calls
@@ -132,7 +136,8 @@ impl Steps<'_> {
                 .1?;
             lookup::wait_until_known(&admin, &[name.into()], begun.source.partitions as usize).await;
         }
-        let (topic, present) = (Rc::new(self.topic().await?), new_topic::settings(&admin, name).await?);
+        let topic = Rc::new(self.topic().await?);
+        let present = new_topic::settings(&admin, name).await?;
         if !topic.is_same(begun) {
             return Ok(Err(copy::deleted(name)));
         }
@@ -199,7 +204,8 @@ impl Steps<'_> {
     }
 
     async fn topic(&self) -> Result<Topic> {
-        let (admin, of_source) = (self.mirror.target.admin(), self.mirror.source.admin());
+        let admin = self.mirror.target.admin();
+        let of_source = self.mirror.source.admin();
         let source = topics::side(of_source.describe_topics([self.original.name]).await?.remove(0))?;
         let target = topics::side(admin.describe_topics([self.name]).await?.remove(0))?;
         let present = new_topic::settings(&admin, self.name).await?;
@@ -235,7 +241,8 @@ async fn append_rest(
 ) -> Result<Vec<Placement>> {
     let mut placements = Vec::new();
     for (partition, progress) in progresses {
-        let (number, mut placement) = (partition.1, Placement::new(progress.position()));
+        let number = partition.1;
+        let mut placement = Placement::new(progress.position());
         let old = progress.position().max(progress.source.start)..progress.source.end;
         if !old.is_empty() {
             let finished = readers.queues.iter().flat_map(|it| &it.finished[number as usize]);

@@ -117,7 +117,9 @@ impl<'a> Cluster<'a> {
             let broker = in_sync.first().map_or("every broker".into(), |id| format!("broker {id}"));
             self.lose(format!("partition {name} {problem}: give all directories of {broker}"))?;
         }
-        let (mut best, mut best_progress, mut start) = (None, None, Offset::ZERO);
+        let mut best = None;
+        let mut best_progress = None;
+        let mut start = Offset::ZERO;
         for dir in &dirs {
             let mut log = KafkaLog::open(&dir.path.join(name))?;
             log.recovery_point = dir.recovery_points.get(name).copied().unwrap_or(Offset::ZERO);
@@ -125,7 +127,8 @@ impl<'a> Cluster<'a> {
             start = dir.log_starts.get(name).map_or(start, |it| start.max(*it));
             let progress = if dirs.len() > 1 { Some(log.progress()?) } else { None };
             if best.is_none() || progress > best_progress {
-                (best, best_progress) = (Some(log), progress);
+                best = Some(log);
+                best_progress = progress;
             }
         }
         if let Some(log) = &mut best {
@@ -182,7 +185,8 @@ impl<'a> Cluster<'a> {
         for path in paths.filter(|path| path.is_dir()) {
             let (metadata, progress) = metadata_log::read(&path)?;
             if Some(progress) > newest {
-                (self.metadata, newest) = (metadata, Some(progress));
+                self.metadata = metadata;
+                newest = Some(progress);
             }
         }
         self.ids.extend(self.metadata.topics.iter().map(|(id, topic)| (topic.name.clone(), *id)));

@@ -75,7 +75,8 @@ impl<'a> Coordinators<'a> {
 
     /// The committed offsets of the wanted topics.
     pub(super) fn offsets(&self) -> Result<GroupOffsets> {
-        let (Cluster { job, ids, .. }, mut groups) = (self.cluster, GroupOffsets::new());
+        let Cluster { job, ids, .. } = self.cluster;
+        let mut groups = GroupOffsets::new();
         for log in self.cluster.logs(offsets::TOPIC)?.iter().flatten() {
             let mut offsets = Offsets::default();
             log.read(&mut |event| match event {

@@ -175,7 +175,9 @@ impl Import<'_> {
 
     /// Returns the number of offsets between the batches.
     fn copy_batches(&mut self, source: &KafkaLog, log: &mut LogWriter, is_compacted: bool) -> Result<u64> {
-        let (mut missing, mut last_base, mut follows_damage) = (0, Offset::ZERO, false);
+        let mut missing = 0;
+        let mut last_base = Offset::ZERO;
+        let mut follows_damage = false;
         let cluster = self.cluster;
         let mut fill = |log: &mut LogWriter, next: Offset, follows_damage: bool| -> Result<()> {
             let end = log.end();
@@ -229,8 +231,8 @@ impl Import<'_> {
                 return Ok(());
             }
         };
-        let (mut next, mut in_use) =
-            (self.state.next_producer_id.max(self.target.next_producer_id()?), Vec::new());
+        let mut next = self.state.next_producer_id.max(self.target.next_producer_id()?);
+        let mut in_use = Vec::new();
         for (id, imported) in ids {
             let known = self.target.transaction(id)?;
             match imported_row(id, *imported, known.as_ref(), ProducerId(next), self.job.now) {

@@ -69,7 +69,8 @@ impl<'a> Fields<'a> {
     /// Calls `each` with the tag and the content of each tagged field.
     pub(super) fn tagged(&mut self, each: &mut dyn FnMut(usize, Fields<'_>) -> Option<()>) -> Option<()> {
         for _ in 0..self.varint()? {
-            let (tag, len) = (self.varint()?, self.varint()?);
+            let tag = self.varint()?;
+            let len = self.varint()?;
             each(tag, Fields(self.take(len)?))?;
         }
         Some(())

@@ -90,7 +90,8 @@ impl KafkaLog {
     }
 
     fn read_from(&self, start: Offset, each: &mut dyn FnMut(Event<'_>) -> Result<()>) -> Result<()> {
-        let (mut segments, mut end) = (self.segments.iter().peekable(), start);
+        let mut segments = self.segments.iter().peekable();
+        let mut end = start;
         while let Some((&base, path)) = segments.next() {
             let next_base = segments.peek().map(|(next, _)| **next);
             if next_base.is_some_and(|next| next <= start) {
@@ -99,7 +100,8 @@ impl KafkaLog {
             each(Event::Segment(base))?;
             let mut reader = SegmentReader::open(path, base, next_base).map_err(failed(path))?;
             while let Some(item) = reader.next().map_err(failed(path))? {
-                let (next, path) = (reader.offsets.start, path.display());
+                let next = reader.offsets.start;
+                let path = path.display();
                 match item {
                     Item::Batch(_) if next <= start => {}
                     Item::Batch(batch) => each(Event::Batch(&batch))?,
@@ -116,7 +118,8 @@ impl KafkaLog {
             end = end.max(reader.offsets.start);
         }
         if end < self.recovery_point {
-            let (dir, written) = (self.dir.display(), self.recovery_point);
+            let dir = self.dir.display();
+            let written = self.recovery_point;
             each(Event::Damage(format!("{dir} ends at offset {end}, but Kafka had reached {written}")))?;
         }
         Ok(())

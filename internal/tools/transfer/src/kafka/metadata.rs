@@ -141,13 +141,15 @@ impl Metadata {
             }
             (CONFIG, _) => self.change_setting(fields)?,
             (PRODUCER_IDS, _) => {
-                let (_broker, _broker_epoch) = (fields.i32()?, fields.i64()?);
+                let _broker = fields.i32()?;
+                let _broker_epoch = fields.i64()?;
                 self.next_producer_id = fields.i64().filter(|id| *id <= NUMBER_MAX)?;
             }
             (ACL, _) => drop(self.acls.insert(fields.array()?, security::read_acl(fields)?)),
             (REMOVE_ACL, _) => drop(self.acls.remove(&fields.array::<16>()?)),
             (USER, _) => {
-                let (name, mechanism) = (fields.compact_string()?, fields.i8()?);
+                let name = fields.compact_string()?;
+                let mechanism = fields.i8()?;
                 let user = security::read_user(&name, mechanism, fields)?;
                 self.users.insert((name, mechanism), user);
             }
@@ -167,8 +169,8 @@ impl Metadata {
                 return Some(());
             }
         };
-        let (settings, name) =
-            (owners.entry(fields.compact_string()?).or_default(), fields.compact_string()?);
+        let settings = owners.entry(fields.compact_string()?).or_default();
+        let name = fields.compact_string()?;
         if fields.null() {
             settings.remove(&name);
         } else {
@@ -179,9 +181,13 @@ impl Metadata {
 }
 
 fn read_partition(version: usize, fields: &mut Fields<'_>) -> Option<Partition> {
-    let (_replicas, in_sync) = (fields.brokers()?, fields.brokers()?);
-    let (_removing, _adding, _leader) = (fields.brokers()?, fields.brokers()?, fields.i32()?);
-    let (leader_epoch, _partition_epoch) = (fields.i32()?, fields.i32()?);
+    let _replicas = fields.brokers()?;
+    let in_sync = fields.brokers()?;
+    let _removing = fields.brokers()?;
+    let _adding = fields.brokers()?;
+    let _leader = fields.i32()?;
+    let leader_epoch = fields.i32()?;
+    let _partition_epoch = fields.i32()?;
     if version >= 1 {
         let directories = fields.varint()?.checked_sub(1)?;
         fields.take(directories.checked_mul(16)?)?;
@@ -216,15 +222,20 @@ impl NewMetadata {
         partitions: usize,
         settings: &StoredSettings,
     ) {
-        let (name, id) = (Compact(name.as_bytes()), Uuid(id.0));
+        let name = Compact(name.as_bytes());
+        let id = Uuid(id.0);
         self.values.push(record(TOPIC, 0, &[name, id]));
         for (setting, value) in settings {
             let fields = [I8(TOPIC_RESOURCE), name, Compact(setting.as_bytes()), Compact(value.as_bytes())];
             self.values.push(record(CONFIG, 0, &fields));
         }
         // The controller elects the broker as soon as it has registered.
-        let (only, none, no_leader) = (Brokers(&[self.broker]), Brokers(&[]), I32(-1));
-        let (epoch, list_of_one, directory) = (I32(self.epoch.0), Varint(2), Uuid(self.directory.0));
+        let only = Brokers(&[self.broker]);
+        let none = Brokers(&[]);
+        let no_leader = I32(-1);
+        let epoch = I32(self.epoch.0);
+        let list_of_one = Varint(2);
+        let directory = Uuid(self.directory.0);
         for index in (0..).take(partitions) {
             let fields =
                 [I32(index), id, only, only, none, none, no_leader, epoch, I32(0), list_of_one, directory];

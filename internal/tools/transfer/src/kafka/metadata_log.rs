@@ -20,14 +20,17 @@ const FOOTER: ControlRecord = ControlRecord::Other { type_id: 4 };
 
 /// Returns the state, and the epoch and offset that it has reached.
 pub fn read(dir: &Path) -> Result<(Metadata, (LeaderEpoch, Offset))> {
-    let (mut metadata, mut epoch, mut next) = (Metadata::default(), LeaderEpoch(0), Offset::ZERO);
+    let mut metadata = Metadata::default();
+    let mut epoch = LeaderEpoch(0);
+    let mut next = Offset::ZERO;
     let snapshot = |name: &String| {
         let (end, epoch) = name.strip_suffix(".checkpoint")?.split_once('-')?;
         Some((parse_offset(end)?, LeaderEpoch(epoch.parse().ok()?), dir.join(name)))
     };
     if let Some((end, last_epoch, path)) = names(dir)?.iter().rev().find_map(snapshot) {
         read_snapshot(&path, &mut metadata)?;
-        (epoch, next) = (last_epoch, end);
+        epoch = last_epoch;
+        next = end;
     }
     let mut log = KafkaLog::open(dir)?;
     log.start = next;
@@ -36,7 +39,8 @@ pub fn read(dir: &Path) -> Result<(Metadata, (LeaderEpoch, Offset))> {
         Event::Segment(base) if base > next => missing(next),
         Event::Batch(batch) if batch.header().base_offset > next => missing(next),
         Event::Batch(batch) => {
-            (epoch, next) = (batch.header().leader_epoch, batch.header().next_offset());
+            epoch = batch.header().leader_epoch;
+            next = batch.header().next_offset();
             records(dir, batch, &mut |record| {
                 let is_skipped = batch.header().is_control() || record.offset < log.start;
                 if is_skipped { Some(()) } else { metadata.apply(record.value?) }

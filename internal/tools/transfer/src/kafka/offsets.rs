@@ -88,7 +88,8 @@ fn read_commit(fields: &mut Fields<'_>, position: Offset) -> Option<Commit> {
     let offset = Offset(fields.i64()?);
     let leader_epoch = LeaderEpoch(if version >= 3 { fields.i32()?.max(-1) } else { -1 });
     let metadata = if version >= 4 { fields.compact_string()? } else { fields.string()? };
-    let (_committed_at, mut topic_id) = (fields.i64()?, TopicId::ZERO);
+    let _committed_at = fields.i64()?;
+    let mut topic_id = TopicId::ZERO;
     if version >= 4 {
         fields.tagged(&mut |tag, mut field| {
             if tag == 0 {

@@ -105,7 +105,8 @@ impl SegmentReader {
     /// Moves to the next intact batch, or to the end. Returns whether it has passed only zeros.
     fn search(&mut self) -> io::Result<bool> {
         static ZEROS: [u8; 1024] = [0; 1024];
-        let (from, mut is_blank) = (self.at, true);
+        let from = self.at;
+        let mut is_blank = true;
         while self.at < self.len && self.searched <= SEARCH_MAX {
             let bytes = self.bytes(self.at, ZEROS.len())?;
             if bytes.starts_with(&ZEROS) {
@@ -140,7 +141,8 @@ impl SegmentReader {
         if (at + wanted as u64).min(self.len) > self.window_at + self.window.len() as u64 {
             let mut window = vec![0; (self.len - at).min(wanted.max(WINDOW) as u64) as usize];
             self.file.read_exact_at(&mut window, at)?;
-            (self.window, self.window_at) = (window.into(), at);
+            self.window = window.into();
+            self.window_at = at;
         }
         Ok(self.window.slice((at - self.window_at) as usize..))
     }

@@ -17,7 +17,8 @@ fn round_trip(ottla: &Ottla, topics: &[&str]) -> Ottla {
 }
 
 fn round_trip_with(ottla: &Ottla, topics: &[&str], accepts_gaps: bool) -> Ottla {
-    let (copy, before) = (Ottla::new(), files(&ottla.data));
+    let copy = Ottla::new();
+    let before = files(&ottla.data);
     ottla.run(topics, |job| export(job, &target(ottla), 7, false)).unwrap();
     assert!(files(&ottla.data) == before);
     copy.run(&[], |job| import(job, &[target(ottla)], &[], accepts_gaps)).unwrap();
@@ -91,7 +92,8 @@ async fn only_a_decided_transaction_is_committed() {
     let ottla = Ottla::imported(&Kafka::with(&["t"]));
     let id = ottla.stored().topics[0].logs[0];
     let broker = ottla.start();
-    let (log, (appender, mut deliveries)) = (broker.open_log(id, LogSettings::default()), broker.appender());
+    let log = broker.open_log(id, LogSettings::default());
+    let (appender, mut deliveries) = broker.appender();
     // The last producer has begun another transaction after its commit.
     for (id, previous, outcome) in
         [(1, None, None), (2, None, Some(Outcome::Commit)), (3, Some(0), Some(Outcome::Commit))]
@@ -156,7 +158,8 @@ fn settings_of_kafka_3_are_imported_and_then_exported_as_those_of_kafka_4() {
 fn a_failed_export_removes_only_its_own_files() {
     let kafka = Kafka::with(&["t"]);
     kafka.segment("t-0", 0, &[batch(0), batch(1)]);
-    let (ottla, before) = (Ottla::imported(&kafka), files(&kafka.path()));
+    let ottla = Ottla::imported(&kafka);
+    let before = files(&kafka.path());
     says(ottla.run(&[], |job| export(job, &kafka.path(), 1, false)).unwrap_err(), "is not empty");
     assert_eq!(files(&kafka.path()), before);
     for rest in [&[][..], &batch(1)[..70]] {

@@ -18,7 +18,8 @@ async fn check(ottla: &Ottla, bounds: (i64, i64), offsets: &[i64]) {
 
 #[tokio::test]
 async fn offsets_survive_gaps_and_the_log_start() {
-    let (kafka, far) = (Kafka::with(&["t"]), 5 << 30);
+    let kafka = Kafka::with(&["t"]);
+    let far = 5 << 30;
     kafka.segment("t-0", 0, &[b"deleted, so never read".into()]);
     let empty = BatchHeader::empty(Offset(17), 2, LeaderEpoch(3)).to_bytes();
     kafka.segment("t-0", 10, &[batch(10), batch(13), batch(15), empty.into()]);
@@ -55,7 +56,8 @@ async fn leftovers_count_as_in_kafkas_recovery() {
 #[tokio::test]
 async fn a_torn_or_preallocated_end_is_no_damage_unless_it_was_durable() {
     for (torn, zeros) in [(0, 600_000), (9, 0), (70, 0), (70, 600_000)] {
-        let (kafka, ottla) = (Kafka::with(&["t"]), Ottla::new());
+        let kafka = Kafka::with(&["t"]);
+        let ottla = Ottla::new();
         kafka.segment("t-0", 0, &[batch(0), batch(1)[..torn].into(), vec![0; zeros]]);
         assert_eq!(ottla.import(&[&kafka]).unwrap().contains("incomplete write"), torn > 0);
         check(&ottla, (0, 1), &[0]).await;
@@ -76,7 +78,8 @@ async fn damage_in_the_middle_needs_consent() {
         damaged
     });
     for damaged in flipped.into_iter().chain([vec![0; 1020], vec![0; 300_000]]) {
-        let (kafka, ottla) = (Kafka::with(&["t"]), Ottla::new());
+        let kafka = Kafka::with(&["t"]);
+        let ottla = Ottla::new();
         kafka.segment("t-0", 0, &[batch(0), damaged, batch(2)]);
         says(ottla.import(&[&kafka]).unwrap_err(), "0.log is damaged at byte 79, from offset 1 on");
         assert!(files(&ottla.data.join("logs")).is_empty());
@@ -89,7 +92,8 @@ async fn damage_in_the_middle_needs_consent() {
 async fn an_import_ends_after_the_search_for_intact_batches_has_given_up() {
     let mut too_long = batch(1);
     too_long[8..12].copy_from_slice(&(60_i32 << 20).to_be_bytes());
-    let (kafka, ottla) = (Kafka::with(&["t"]), Ottla::new());
+    let kafka = Kafka::with(&["t"]);
+    let ottla = Ottla::new();
     kafka.segment("t-0", 0, &[batch(0), too_long.repeat(10)]);
     kafka.segment("t-0", 2, &[batch(2)]);
     says(ottla.import(&[&kafka]).unwrap_err(), "0.log is damaged at byte 79, from offset 1 on");
@@ -139,7 +143,8 @@ async fn a_gap_needs_consent_unless_kafka_has_compacted_there() {
         (wrong_last_offset, &[0, 1, 3], 4),
     ] {
         for uses_zookeeper in [false, true] {
-            let (kafka, ottla) = (Kafka::with(&["t"]), Ottla::new());
+            let kafka = Kafka::with(&["t"]);
+            let ottla = Ottla::new();
             if uses_zookeeper {
                 kafka.write("meta.properties", "version=0\nbroker.id=1\n");
             }
@@ -156,7 +161,8 @@ async fn a_gap_needs_consent_unless_kafka_has_compacted_there() {
 
 #[tokio::test]
 async fn a_gap_that_compaction_has_left_inside_a_transaction_is_only_noted() {
-    let (kafka, ottla) = (Kafka::with(&["t"]), Ottla::new());
+    let kafka = Kafka::with(&["t"]);
+    let ottla = Ottla::new();
     kafka.write("cleaner-offset-checkpoint", "0\n1\nt 0 2\n");
     let batches = vec![in_transaction(0, 7), in_transaction(2, 7), marker(3, 7, Commit)];
     kafka.segment("t-0", 0, &batches[..1]);
@@ -218,7 +224,8 @@ async fn the_newest_replica_in_sync_is_chosen() {
 
 #[tokio::test]
 async fn records_in_tiered_storage_are_a_loss() {
-    let (kafka, ottla) = (Kafka::new(1), Ottla::new());
+    let kafka = Kafka::new(1);
+    let ottla = Ottla::new();
     kafka.metadata(
         0,
         &[topic("t", 1), partition(1, 0, &[1]), setting("t", "remote.storage.enable", Some("true"))],

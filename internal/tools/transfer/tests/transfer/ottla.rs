@@ -42,7 +42,8 @@ impl Ottla {
     }
 
     pub fn imported(kafka: &Kafka) -> Self {
-        let (ottla, before) = (Self::new(), files(&kafka.path()));
+        let ottla = Self::new();
+        let before = files(&kafka.path());
         ottla.import(&[kafka]).unwrap();
         assert_eq!(files(&kafka.path()), before);
         ottla
@@ -66,8 +67,8 @@ impl Ottla {
         topics: &[&str],
         work: impl Fn(&Job<'_>) -> Result<Summary, TransferError>,
     ) -> Result<String, String> {
-        let (output, topics) =
-            (RefCell::new(Vec::new()), Vec::from_iter(topics.iter().map(ToString::to_string)));
+        let output = RefCell::new(Vec::new());
+        let topics = Vec::from_iter(topics.iter().map(ToString::to_string));
         let print = &|line: &str| output.borrow_mut().push(line.to_owned());
         let done =
             work(&Job { data: &self.data, topics: &topics, now: NOW, random: &SeededRandom::new(1), print });
@@ -97,7 +98,8 @@ impl Ottla {
 
     /// Checks the directory, and reads all partitions as a broker does.
     pub async fn read(&self) -> BTreeMap<String, Seen> {
-        let (topics, mut all) = (self.stored().topics, BTreeMap::new());
+        let topics = self.stored().topics;
+        let mut all = BTreeMap::new();
         let storage = self.start();
         for topic in topics {
             for (index, id) in topic.logs.iter().enumerate() {
@@ -114,7 +116,8 @@ impl Ottla {
 
 async fn read(log: &Arc<dyn Log>) -> Seen {
     let bounds = log.bounds();
-    let (mut next, mut batches) = (bounds.log_start, Vec::new());
+    let mut next = bounds.log_start;
+    let mut batches = Vec::new();
     while next < bounds.high_watermark {
         let mut bytes = Vec::new();
         for piece in log.clone().read(ReadRequest::new(next, 1 << 20)).await.unwrap().pieces {
@@ -134,7 +137,8 @@ async fn read(log: &Arc<dyn Log>) -> Seen {
         .find_aborted(AbortedSearch::new(bounds.log_start..bounds.last_stable, 1000))
         .await
         .unwrap();
-    let (mut listed, mut aborted) = (search.into_found(), Vec::new());
+    let mut listed = search.into_found();
+    let mut aborted = Vec::new();
     for header in batches.iter().map(|batch| BatchHeader::parse(batch).unwrap()) {
         match listed.iter().position(|it| it.0 <= header.base_offset && it.1 == header.producer_id) {
             Some(at) if header.is_control() => drop(listed.remove(at)),
@@ -159,10 +163,8 @@ pub fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 /// A copy of a reference data directory of the storage crate.
 pub fn golden(name: &str) -> Ottla {
-    let (ottla, from) = (
-        Ottla::new(),
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../storage/local/tests/golden").join(name),
-    );
+    let ottla = Ottla::new();
+    let from = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../storage/local/tests/golden").join(name);
     for (path, bytes) in files(&from) {
         let to = ottla.data.join(path.strip_prefix(&from).unwrap());
         fs::create_dir_all(to.parent().unwrap()).unwrap();

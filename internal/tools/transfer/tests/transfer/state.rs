@@ -22,7 +22,8 @@ fn topics(ottla: &Ottla) -> Vec<String> {
 
 #[test]
 fn the_metadata_log_continues_its_snapshot() {
-    let (kafka, ottla) = (Kafka::new(1), Ottla::new());
+    let kafka = Kafka::new(1);
+    let ottla = Ottla::new();
     let [begin, end, abort] = [23, 24, 25].map(|kind| record(kind, &[]));
     let set = |name, value| setting("t", name, Some(value));
     kafka.snapshot(
@@ -74,7 +75,8 @@ fn unusable_metadata_is_always_refused() {
 
 #[test]
 fn with_zookeeper_the_directories_tell_the_topics() {
-    let (kafka, ottla) = (Kafka::new(1), Ottla::new());
+    let kafka = Kafka::new(1);
+    let ottla = Ottla::new();
     kafka.write("meta.properties", "version=0\nbroker.id=1\n");
     kafka.write("a-1-0/partition.metadata", "version: 0\ntopic_id: AgICAgICAgICAgICAgICAg");
     kafka.segment("b-1", 0, &[batch(0)]);
@@ -95,7 +97,9 @@ fn with_zookeeper_the_user_names_the_brokers() {
         kafka.segment(partition, 0, &[batch(0)]);
         kafka
     });
-    let (ottla, all, brokers) = (Ottla::new(), [&first, &second, &other_disk], [(1, 1), (2, 2)]);
+    let ottla = Ottla::new();
+    let all = [&first, &second, &other_disk];
+    let brokers = [(1, 1), (2, 2)];
     says(ottla.import(&[&first]).unwrap_err(), "name all its brokers");
     for given in [&all[..1], &all[..2], &[&first, &second, &second]] {
         says(ottla.import_of_brokers(given, &brokers).unwrap_err(), "a directory of broker 2 is missing");
@@ -171,7 +175,8 @@ fn users_and_acls_come_only_with_a_whole_cluster_and_replace_none() {
 
 #[tokio::test]
 async fn transactional_ids_keep_their_outcomes_and_replace_none_that_was_used() {
-    let (kafka, ottla) = (Kafka::with(&["t", "u", "__transaction_state"]), Ottla::new());
+    let kafka = Kafka::with(&["t", "u", "__transaction_state"]);
+    let ottla = Ottla::new();
     kafka.segment(
         "__transaction_state-0",
         0,
@@ -233,7 +238,8 @@ fn share_groups_stay_behind_only_with_consent() {
 
 #[test]
 fn schedules_views_and_mqtt_sessions_stay_behind_with_a_note() {
-    let (kafka, ottla) = (Kafka::with(&["t", "__share_group_state", "__mqtt_state"]), Ottla::new());
+    let kafka = Kafka::with(&["t", "__share_group_state", "__mqtt_state"]);
+    let ottla = Ottla::new();
     kafka.metadata(6, &["order.view", "schedule.target"].map(|name| setting("t", name, Some("u"))));
     let output = ottla.import(&[&kafka]).unwrap();
     for part in ["dropped order.view=u", "dropped schedule.target=u", "retained messages stay behind"] {

@@ -18,7 +18,8 @@ fn source() -> Kafka {
 #[tokio::test]
 async fn topics_join_those_of_any_earlier_format() {
     for name in ["v1", "v2", "v3", "v4", "cleaned"] {
-        let (kafka, ottla) = (source(), golden(name));
+        let kafka = source();
+        let ottla = golden(name);
         let ids = |it: ottla_storage_tools::offline::StoredData| (it.offsets().unwrap(), it.next_producer_id);
         let before = ids(ottla.stored());
         let import = |topics| ottla.run(topics, |job| import(job, &[kafka.path()], &[], false));
@@ -36,7 +37,8 @@ async fn topics_join_those_of_any_earlier_format() {
 #[tokio::test]
 async fn a_start_or_the_next_import_removes_an_interrupted_one() {
     for starts in [false, true] {
-        let (kafka, ottla) = (source(), Ottla::new());
+        let kafka = source();
+        let ottla = Ottla::new();
         let print = &|line: &str| panic!("interrupted after {line}");
         let interrupted =
             || ottla.run(&[], |job| import(&Job { print, ..*job }, &[kafka.path()], &[], false));
@@ -54,7 +56,9 @@ async fn a_start_or_the_next_import_removes_an_interrupted_one() {
 
 #[tokio::test]
 async fn unsuitable_directories_are_refused() {
-    let (kafka, other, mut ottla) = (source(), source(), golden("v4"));
+    let kafka = source();
+    let other = source();
+    let mut ottla = golden("v4");
     let broker = ottla.start();
     says(ottla.import(&[&kafka]).unwrap_err(), "in use");
     broker.close().await.unwrap();

@@ -106,8 +106,8 @@ impl Admin {
     pub fn write(&mut self, brokers: &Brokers, name: &'static str, count: impl Fn(i32) -> usize) {
         let Some(topic) = self.topic(brokers, name) else { return };
         for ((_, index), leader) in topic.partitions() {
-            let (numbers, mut batch) =
-                (self.next_record..self.next_record + count(index) as u64, BatchBuilder::new());
+            let numbers = self.next_record..self.next_record + count(index) as u64;
+            let mut batch = BatchBuilder::new();
             if numbers.is_empty() {
                 continue;
             }
@@ -140,7 +140,8 @@ impl Admin {
     }
 
     pub fn read_all(&mut self, brokers: &Brokers) -> Vec<StoredRecord> {
-        let (topics, mut all) = (TOPICS.map(|name| self.topic(brokers, name)), Vec::new());
+        let topics = TOPICS.map(|name| self.topic(brokers, name));
+        let mut all = Vec::new();
         for (partition @ (topic, index), leader) in topics.iter().flatten().flat_map(Topic::partitions) {
             let [mut next, end] =
                 [EARLIEST, LATEST].map(|it| retry(|| self.connections.list_offset(leader, partition, it)));

@@ -140,7 +140,8 @@ fn await_balance(running: &[(TestBroker, SimHost)]) {
     let is_known =
         |shard, id| running.iter().all(|it| it.0.broker().ownership().view().leader(shard).node == Some(id));
     let share = |(broker, _): &(TestBroker, SimHost)| {
-        let (peers, id) = (broker.broker().ownership().peers(), broker.broker().settings().node_id);
+        let peers = broker.broker().ownership().peers();
+        let id = broker.broker().settings().node_id;
         Shard::all().filter(|shard| peers.epoch(*shard).is_some() && is_known(*shard, id)).count()
     };
     let is_balanced = || {

@@ -93,7 +93,8 @@ impl Connections {
             |name: &&'static str| MetadataRequestTopic { name: Some((*name).into()), ..Default::default() };
         let topics = Some(names.iter().map(asked).collect());
         let request = MetadataRequest { topics, allow_auto_topic_creation: creates, ..Default::default() };
-        let (answer, mut topics) = (self.call(address, 12, &request)?, Vec::new());
+        let answer = self.call(address, 12, &request)?;
+        let mut topics = Vec::new();
         let leader = |id| answer.brokers.iter().find(|it| it.node_id == id).map(|it| local_address(it.port));
         for &name in names {
             let topic = answer.topics.iter().find(|it| it.name.as_deref() == Some(name))?;

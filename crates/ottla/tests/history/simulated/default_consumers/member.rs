@@ -198,7 +198,8 @@ impl Member {
             }
         }
         for partition in self.partitions_at(Position::Latest) {
-            let (leader, mut others) = (self.leader(partition), self.connections.others());
+            let leader = self.leader(partition);
+            let mut others = self.connections.others();
             let connections =
                 if group.library == Library::KafkaJs { &mut others } else { &mut self.connections };
             if let Some(offset) = leader.and_then(|it| connections.list_offset(it, partition, LATEST)) {
@@ -220,7 +221,8 @@ impl Member {
 
     /// Returns whether a reset has begun.
     fn fetch(&mut self, group: &mut Group) -> bool {
-        let (mut by_leader, mut out_of_range) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let mut by_leader = BTreeMap::<_, Vec<_>>::new();
+        let mut out_of_range = Vec::new();
         for (&partition, position) in &self.positions {
             if let (Position::At { offset, .. }, Some(leader)) = (*position, self.leader(partition)) {
                 by_leader.entry(leader).or_default().push((partition, offset));
@@ -233,7 +235,8 @@ impl Member {
                     (Ok(records), Some(Position::At { offset, has_fetched, is_uncommitted })) => {
                         group.delivered.extend(records.iter().map(|it| it.1));
                         *offset = records.last().map_or(*offset, |it| it.0 + 1);
-                        (*has_fetched, *is_uncommitted) = (true, *is_uncommitted || !records.is_empty());
+                        *has_fetched = true;
+                        *is_uncommitted = *is_uncommitted || !records.is_empty();
                     }
                     (Err(ErrorCode::OFFSET_OUT_OF_RANGE), _) => out_of_range.push(partition),
                     _ => {}

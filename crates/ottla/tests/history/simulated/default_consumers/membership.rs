@@ -110,7 +110,8 @@ impl Membership {
     }
 
     pub fn leave(&mut self) {
-        let (group_id, member_id) = (Str::from(self.group), self.id.clone());
+        let group_id = Str::from(self.group);
+        let member_id = self.id.clone();
         match (self.protocol, &self.phase) {
             (_, Phase::Joining(_) | Phase::Syncing(_)) => {}
             (Protocol::Classic, _) => {
@@ -161,7 +162,8 @@ impl Membership {
         let topics = Some(partitions.iter().map(topic).collect());
         let mut group = OffsetFetchRequestGroup { group_id: self.group.into(), topics, ..Default::default() };
         if self.protocol == Protocol::Consumer {
-            (group.member_id, group.member_epoch) = (Some(self.id.clone()), self.epoch);
+            group.member_id = Some(self.id.clone());
+            group.member_epoch = self.epoch;
         }
         let request = OffsetFetchRequest { groups: vec![group], require_stable: true, ..Default::default() };
         let answer = self.call(9, &request)?.groups.remove(0);
@@ -171,7 +173,8 @@ impl Membership {
     }
 
     fn classic_heartbeat(&mut self, topics: &[Topic]) -> Option<Change> {
-        let (group_id, member_id) = (self.group.into(), self.id.clone());
+        let group_id = self.group.into();
+        let member_id = self.id.clone();
         let request =
             HeartbeatRequest { group_id, member_id, generation_id: self.epoch, ..Default::default() };
         match self.call(3, &request)?.error_code {
@@ -214,8 +217,9 @@ impl Membership {
                     } else if !answer.error_code.is_none() {
                         return self.handle_error(answer.error_code);
                     }
-                    (self.id, self.epoch, self.joined_with) =
-                        (answer.member_id, answer.generation_id, sizes(topics));
+                    self.id = answer.member_id;
+                    self.epoch = answer.generation_id;
+                    self.joined_with = sizes(topics);
                     let request = SyncGroupRequest {
                         group_id: self.group.into(),
                         member_id: self.id.clone(),
@@ -261,7 +265,8 @@ impl Membership {
         if !answer.error_code.is_none() {
             return self.handle_error(answer.error_code);
         }
-        (self.phase, self.epoch) = (Phase::Inside, answer.member_epoch);
+        self.phase = Phase::Inside;
+        self.epoch = answer.member_epoch;
         if let Some(assignment) = answer.assignment {
             self.target =
                 assignment.topic_partitions.into_iter().map(|it| (it.topic_id, it.partitions)).collect();

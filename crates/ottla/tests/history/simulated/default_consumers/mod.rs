@@ -117,7 +117,8 @@ fn run(seed: u64, start: fn(&Dice) -> Brokers) {
             first_record: None,
         }
     };
-    let (applications, brokers) = (GROUPS.map(application).into(), start(dice));
+    let applications = GROUPS.map(application).into();
+    let brokers = start(dice);
     let mut run = Run { dice, applications, admin: Admin::new(), brokers };
     TOPICS[..2].iter().for_each(|topic| run.create(topic));
     // The first group reads only the topic that is missing, so its member waits outside the group.
@@ -139,7 +140,9 @@ fn run(seed: u64, start: fn(&Dice) -> Brokers) {
 
 impl Run<'_> {
     fn take(&mut self, step: Step) {
-        let (dice, topic, index) = (self.dice, self.dice.pick(&TOPICS), self.dice.below(GROUPS.len()));
+        let dice = self.dice;
+        let topic = self.dice.pick(&TOPICS);
+        let index = self.dice.below(GROUPS.len());
         tracing::info!("step {step:?} with topic {topic} or group {}", GROUPS[index].0);
         match step {
             Step::Write => self.write(topic),
@@ -178,7 +181,8 @@ impl Run<'_> {
     fn tick(&mut self) {
         self.brokers.clock.ahead.advance(self.dice.time(TICK_MS_MAX));
         thread::park_timeout(Duration::from_millis(5));
-        let (addresses, now) = (self.brokers.addresses(), self.brokers.clock.monotonic());
+        let addresses = self.brokers.addresses();
+        let now = self.brokers.clock.monotonic();
         for Application { group, members, .. } in &mut self.applications {
             members.iter_mut().for_each(|member| member.poll(group, &addresses, now));
         }
@@ -258,7 +262,8 @@ impl Run<'_> {
         };
         self.tick_until(|all| all.iter().all(|it| skipped(it).is_empty()));
         for it in &self.applications {
-            let (id, skipped) = (it.group.id, skipped(it));
+            let id = it.group.id;
+            let skipped = skipped(it);
             assert!(skipped.is_empty(), "group {id} has skipped {skipped:?}");
             let older = BTreeSet::from_iter(it.group.delivered.range(..it.first_record.unwrap_or(0)));
             assert!(older.is_empty(), "group {id} has got the older records {older:?}");

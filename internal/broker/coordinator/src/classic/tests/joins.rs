@@ -173,7 +173,9 @@ fn members_with_incompatible_protocols_are_refused() {
 #[test]
 fn members_vote_for_a_protocol_that_all_support() {
     type Own<'a> = &'a [(&'a str, &'a str)];
-    let (r, s, t) = (("range", ""), ("sticky", ""), ("topic", ""));
+    let r = ("range", "");
+    let s = ("sticky", "");
+    let t = ("topic", "");
     let table: [(&[Own<'_>], &str); 5] = [
         (&[&[r, s]], "range"),
         (&[&[r, s], &[s, r], &[s, r]], "sticky"),
@@ -253,7 +255,8 @@ fn a_changed_member_or_the_leader_causes_a_rebalance_when_it_rejoins() {
 #[test]
 fn a_repeated_join_replaces_the_first() {
     let mut fixture = Fixture::stable(&["a", "b"]);
-    let (first, second) = (fixture.join(known("a")), fixture.join(known("a")));
+    let first = fixture.join(known("a"));
+    let second = fixture.join(known("a"));
     assert_eq!(fixture.refused(first), Refusal::RebalanceInProgress);
     fixture.join(known("b"));
     assert_eq!(fixture.joined(second).generation, Generation(2));

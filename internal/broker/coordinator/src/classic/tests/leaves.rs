@@ -13,7 +13,8 @@ fn a_leaving_member_causes_a_rebalance() {
         assert_eq!(fixture.group.last_rebalance().unwrap().cause, Cause::MembersLeft(1));
         assert_eq!(fixture.group.state(), GroupState::PreparingRebalance);
         assert_eq!(fixture.heartbeat("a"), Err(Refusal::UnknownMember));
-        let (b, c) = (fixture.join(known("b")), fixture.join(known("c")));
+        let b = fixture.join(known("b"));
+        let c = fixture.join(known("c"));
         assert_eq!((fixture.joined(b).members.len(), fixture.joined(c).generation), (2, Generation(2)));
     }
 }

@@ -295,7 +295,8 @@ impl Model {
             assignments: None,
         });
         assert_eq!(joined.protocol, told.protocol);
-        let (leader, before) = (joined.leader.unwrap(), told.leader.clone().unwrap());
+        let leader = joined.leader.unwrap();
+        let before = told.leader.clone().unwrap();
         let is_successor = |of: &MemberId, id: &MemberId| {
             std::iter::successors(Some(id), |id| self.before.get(*id)).any(|earlier| earlier == of)
         };

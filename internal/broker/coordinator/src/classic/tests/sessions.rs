@@ -77,7 +77,8 @@ fn a_new_member_is_removed_after_waiting_for_five_minutes() {
     fixture.join_all(vec![Joining { rebalance_timeout: secs(1000), ..new("a") }]);
     fixture.sync_all(&["a"]);
     let b = fixture.join(new("b"));
-    let (mut waited, step) = (Duration::ZERO, secs(5));
+    let mut waited = Duration::ZERO;
+    let step = secs(5);
     while waited < secs(300) {
         assert!(fixture.waits(b), "{waited:?}");
         let _ = fixture.heartbeat("a");

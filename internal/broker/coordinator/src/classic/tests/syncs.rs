@@ -105,7 +105,8 @@ fn a_rebalance_before_the_assignments_clears_the_old_ones() {
 #[test]
 fn a_repeated_sync_replaces_the_first() {
     let mut fixture = Fixture::completing(&["a", "b"]);
-    let (first, second) = (fixture.sync("b", &[]), fixture.sync("b", &[]));
+    let first = fixture.sync("b", &[]);
+    let second = fixture.sync("b", &[]);
     assert_eq!(fixture.refused(first), Refusal::RebalanceInProgress);
     fixture.sync("a", &[("b", "for b")]);
     assert_eq!(fixture.synced(second).assignment, text("for b"));

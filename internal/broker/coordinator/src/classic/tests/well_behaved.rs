@@ -161,7 +161,8 @@ impl Simulation {
     fn restart(&mut self) {
         let effects = self.fixture.group.close();
         self.fixture.take(effects);
-        let (settings, now) = (self.fixture.group.settings.clone(), self.fixture.now);
+        let settings = self.fixture.group.settings.clone();
+        let now = self.fixture.now;
         let group = match self.fixture.stored.last().cloned() {
             None => ClassicGroup::new(settings),
             Some(stored) => ClassicGroup::restore(stored, settings, now).unwrap().0,

@@ -127,7 +127,8 @@ impl Broker {
         if group.is_classic() {
             let stored = group.to_classic(&BYTES, &OneTopic);
             let (group, _) = ClassicGroup::restore(stored.clone(), classic_settings(), self.now).unwrap();
-            (self.group, self.disk) = (Group::Classic(group), Disk::Classic(Some(stored)));
+            self.group = Group::Classic(group);
+            self.disk = Disk::Classic(Some(stored));
         }
     }
 
@@ -171,7 +172,8 @@ impl Broker {
     }
 
     fn join(&mut self, client: usize, joining: Joining) {
-        let (token, now) = (Token(client as u64), self.now);
+        let token = Token(client as u64);
+        let now = self.now;
         match self.for_classic() {
             Group::Classic(group) => {
                 let effects = group.join(token, joining, now);
@@ -219,7 +221,8 @@ impl Broker {
     }
 
     fn leave(&mut self, id: &str) {
-        let (now, leaving) = (self.now, [Leaving { member_id: id, instance_id: None, reason: None }]);
+        let now = self.now;
+        let leaving = [Leaving { member_id: id, instance_id: None, reason: None }];
         match self.for_classic() {
             Group::Classic(group) => {
                 let effects = group.leave(Token(99), &leaving, now);
@@ -317,7 +320,8 @@ impl Client {
                 broker.join(self.number, self.joining(fresh));
             }
             Next::Sync(assignments) => {
-                let (protocol_type, protocol) = (Some("consumer"), None);
+                let protocol_type = Some("consumer");
+                let protocol = None;
                 broker.sync(
                     self.number,
                     &Syncing { claim, protocol_type, protocol, assignments: &assignments },
@@ -359,7 +363,8 @@ impl Client {
     fn hear(&mut self, answer: classic::Answer) {
         match answer {
             classic::Answer::Joined(joined) => {
-                (self.id, self.epoch) = (joined.member_id.as_str().into(), joined.generation.0);
+                self.id = joined.member_id.as_str().into();
+                self.epoch = joined.generation.0;
                 self.next = Next::Sync(lead(&joined));
             }
             classic::Answer::Synced(synced) => {

@@ -188,7 +188,8 @@ fn eager_and_cooperative_members_revoke_partitions_for_a_kip_848_member() {
 #[test]
 fn a_cooperative_member_owns_partitions_until_it_revokes_them() {
     // `a` may not know yet that it lost 3, 4 and 5. `b` reported its partitions before `a` was assigned 2.
-    let (had, nothing) = (ones([0, 1, 2, 3, 4, 5]), Assignment::new());
+    let had = ones([0, 1, 2, 3, 4, 5]);
+    let nothing = Assignment::new();
     let mut fixture =
         Fixture::upgraded_from([("a", &had, ones([0, 1, 2])), ("b", &ones([2]), nothing.clone())]);
     assert_eq!((fixture.assigned("a"), fixture.assigned("b")), (had.clone(), nothing.clone()));

@@ -238,7 +238,9 @@ impl Fixture {
         &mut self,
         step: impl FnOnce(&mut ConsumerGroup, &TestTopics) -> Effects<Change, A>,
     ) -> Effects<Change, A> {
-        let (state, epoch, members) = (self.group.state(), self.group.epoch(), self.states());
+        let state = self.group.state();
+        let epoch = self.group.epoch();
+        let members = self.states();
         let effects = step(&mut self.group, &self.catalog);
         effects.changes.iter().for_each(|change| store(change, &self.group, &mut self.stored));
         assert!(self.group.epoch() >= epoch, "the group epoch fell");

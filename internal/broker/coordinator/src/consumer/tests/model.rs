@@ -160,7 +160,9 @@ impl Client {
         match answer {
             Ok(accepted) => {
                 self.epoch = accepted.member_epoch.0;
-                (self.confirms, self.unsure, self.resubscribes) = (false, false, false);
+                self.confirms = false;
+                self.unsure = false;
+                self.resubscribes = false;
                 if let Some(assignment) = accepted.assignment {
                     self.has.extend(assignment.iter());
                     self.told = Some(assignment);
@@ -340,7 +342,8 @@ impl Model {
     }
 
     fn topics_changed(&mut self) {
-        let (now, all) = (self.fixture.now, self.fixture.catalog.0.keys().cloned().collect());
+        let now = self.fixture.now;
+        let all = self.fixture.catalog.0.keys().cloned().collect();
         let resolved = [(name(".*"), all)];
         let effects = self.fixture.step(|group, catalog| group.patterns_resolved(resolved, catalog, now));
         self.note(&effects.changes, false);

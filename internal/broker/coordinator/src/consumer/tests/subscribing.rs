@@ -94,7 +94,8 @@ fn members_can_subscribe_with_a_regular_expression() {
 
     // The expression now matches more topics. Either a member or the caller finds out.
     fixture.catalog.put("three", 3, 2);
-    let (now, epoch) = (fixture.now, fixture.group.epoch());
+    let now = fixture.now;
+    let epoch = fixture.group.epoch();
     let resolved = [(name("t.*"), vec![name("two"), name("three")]), (name("x"), vec![name("one")])];
     let changes =
         fixture.step(|group, catalog| group.patterns_resolved(resolved.clone(), catalog, now)).changes;

@@ -50,7 +50,8 @@ pub enum Took {
 impl Window {
     /// The first offset that a fetch could take. It may not be in the log yet.
     pub fn next_available(&self, rules: &Rules) -> Option<i64> {
-        let (gives_new, gives_retries) = (self.gives(0, rules), self.gives(1, rules));
+        let gives_new = self.gives(0, rules);
+        let gives_retries = self.gives(1, rules);
         let is_given = |run: &Run| {
             run.state == State::Available && if run.deliveries == 0 { gives_new } else { gives_retries }
         };
@@ -90,11 +91,13 @@ impl Window {
         rules: &Rules,
         now: Duration,
     ) -> Took {
-        let (mut at, mut took) = (batch.start, Took::Nothing);
+        let mut at = batch.start;
+        let mut took = Took::Nothing;
         let mut wants_more = taking.wanted > 0;
         while at < batch.end && at <= self.end() && wants_more {
             let run = self.runs.at(at);
-            let (offsets, probe) = (at..run.end.min(batch.end), self.probe());
+            let offsets = at..run.end.min(batch.end);
+            let probe = self.probe();
             let is_given = run.state == State::Available && self.gives(run.deliveries, rules);
             if !is_given && probe != Some(at) {
                 at = probe.filter(|it| offsets.contains(it)).unwrap_or(offsets.end);
@@ -116,20 +119,22 @@ impl Window {
             if taking.is_exact {
                 count = count.min(taking.wanted);
             }
-            let (end, next) = (records.nth(&offsets, count - 1) + 1, records.nth(&offsets, count));
+            let end = records.nth(&offsets, count - 1) + 1;
+            let next = records.nth(&offsets, count);
             if records == BatchRecords::Unknown && (at..end) != batch {
                 return Took::NeedsOffsets;
             }
             let lock = if separate == Some(1) { rules.lock } else { rules.lock + taking.extension };
-            let (state, deliveries) =
-                (State::Held(taking.holder, now + lock), run.deliveries.saturating_add(1));
+            let state = State::Held(taking.holder, now + lock);
+            let deliveries = run.deliveries.saturating_add(1);
             self.runs.set(at, Run { end, state, deliveries, ..run });
             self.probes.offset.take_if(|it| (at..end).contains(it));
             self.skip(end..next);
             taking.add(at..end, deliveries);
             taking.wanted = if separate.is_some() { 0 } else { taking.wanted - count };
             wants_more = taking.wanted > 0 || !(taking.is_exact || separate.is_some());
-            (at, took) = (next, Took::Records);
+            at = next;
+            took = Took::Records;
         }
         took
     }

@@ -74,7 +74,8 @@ impl Window {
         now: Duration,
     ) -> Result<(), NotHeld> {
         let chosen = time.map(|it| now + it.min(CHOSEN_TIME_MAX));
-        let (ending, mut result) = (Ending { rules, now, pause: self.pause(rules), chosen }, Ok(()));
+        let ending = Ending { rules, now, pause: self.pause(rules), chosen };
+        let mut result = Ok(());
         for Acknowledgement { offsets, outcome } in acknowledgements {
             let mut at = offsets.start;
             while at < offsets.end {
@@ -114,7 +115,8 @@ impl Window {
 
     /// Makes a record that awaits its next delivery wait for at least this long.
     pub fn postpone(&mut self, offset: i64, delay: Duration, now: Duration) {
-        let (run, due) = (self.runs.at(offset), now + delay.min(CHOSEN_TIME_MAX));
+        let run = self.runs.at(offset);
+        let due = now + delay.min(CHOSEN_TIME_MAX);
         let is_earlier = match run.state {
             State::Available => due > now,
             State::Waiting(time) | State::Delayed(time) => due > time,
@@ -180,7 +182,8 @@ impl Window {
         outcome: Outcome,
         ending: &Ending<'_>,
     ) -> Run {
-        let (offsets, &Ending { rules, now, chosen, .. }) = (start..run.end, ending);
+        let offsets = start..run.end;
+        let &Ending { rules, now, chosen, .. } = ending;
         // A late answer may be for a probe, whose delivery has not counted.
         let deliveries = run.deliveries.max(1);
         match outcome {

@@ -196,12 +196,14 @@ impl Window {
         purged += self.finish_queued(self.start()..end);
         self.runs.tidy();
         // The jobs that have failed are gone, so they must not pause the next ones.
-        (self.history.failures, self.probes) = (0, Probes::default());
+        self.history.failures = 0;
+        self.probes = Probes::default();
         purged
     }
 
     fn finish_queued(&mut self, offsets: Range<i64>) -> u64 {
-        let (mut at, mut count) = (offsets.start, 0);
+        let mut at = offsets.start;
+        let mut count = 0;
         while at < offsets.end {
             let run = self.runs.at(at);
             let end = run.end.min(offsets.end);

@@ -54,10 +54,11 @@ impl Window {
         let sum = |windows: &[&mut Self], part: fn(&Self) -> i64| {
             windows.iter().fold(0_i64, |sum, it| sum.saturating_add(part(it)))
         };
-        let (failures, successes) =
-            (sum(windows, |it| it.history.failures), sum(windows, |it| it.exchange.successes));
+        let failures = sum(windows, |it| it.history.failures);
+        let successes = sum(windows, |it| it.exchange.successes);
         let succeeded_at = windows.iter().map(|it| it.exchange.succeeded_at).max().unwrap_or_default();
-        let (has_accepted, mut halved) = (windows.iter().any(|it| it.exchange.has_accepted), 0_i64);
+        let has_accepted = windows.iter().any(|it| it.exchange.has_accepted);
+        let mut halved = 0_i64;
         for it in windows.iter_mut() {
             let halvings = (successes - it.exchange.successes).min(63);
             // A success says nothing about later failures.
@@ -73,7 +74,8 @@ impl Window {
                 it.history.accepted_end = it.end();
             }
         }
-        let (failures, suspects) = (sum(windows, |it| it.history.failures), sum(windows, Self::suspects));
+        let failures = sum(windows, |it| it.history.failures);
+        let suspects = sum(windows, Self::suspects);
         for it in windows {
             it.exchange.other_failures = failures.saturating_sub(it.history.failures);
             it.exchange.other_suspects = suspects - it.suspects();

@@ -39,14 +39,17 @@ impl Window {
     /// Replaces some runs with a page of this number, if the window is too large. Returns their first offset, and the runs.
     pub fn page_out(&mut self, number: u32, now: Duration) -> Option<(i64, Vec<Run>)> {
         let Candidate { indexes, unfinished, level } = self.best_candidate(now)?;
-        let (start, runs) = (self.runs.start_of(indexes.start), self.runs.list()[indexes.clone()].to_vec());
-        let (mut due, mut deliveries) = (Duration::MAX, u16::MAX);
+        let start = self.runs.start_of(indexes.start);
+        let runs = self.runs.list()[indexes.clone()].to_vec();
+        let mut due = Duration::MAX;
+        let mut deliveries = u16::MAX;
         for run in &runs {
             match run.state {
                 State::Available => due = due.min(now),
                 State::Delayed(time) => due = due.min(time),
                 State::Waiting(time) | State::Paged(Page { due: time, .. }) => {
-                    (due, deliveries) = (due.min(time), deliveries.min(run.deliveries));
+                    due = due.min(time);
+                    deliveries = deliveries.min(run.deliveries);
                 }
                 _ => {}
             }
@@ -124,7 +127,8 @@ impl Window {
     }
 
     fn candidates(&self, level_max: u8, now: Duration) -> Vec<Candidate> {
-        let (mut all, mut retries) = (Vec::<Candidate>::new(), 0);
+        let mut all = Vec::<Candidate>::new();
+        let mut retries = 0;
         let first_due = self.first_due_page(now).map(|(start, _)| start);
         for (index, (offsets, run)) in self.runs().enumerate() {
             let length = offsets.end - offsets.start;

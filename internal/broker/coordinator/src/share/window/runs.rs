@@ -173,7 +173,8 @@ impl Runs {
     }
 
     pub(super) fn extend_to(&mut self, end: i64) {
-        let (known_end, count) = (self.end(), self.list.len());
+        let known_end = self.end();
+        let count = self.list.len();
         if end > known_end {
             self.replace(count..count, &[Run::new(end, State::Available)]);
             self.join(count);
@@ -184,7 +185,8 @@ impl Runs {
     /// of batches, so this joins only the neighbours.
     pub(super) fn set(&mut self, start: i64, run: Run) {
         self.extend_to(run.end);
-        let (first, end) = (self.split(start), self.split(run.end));
+        let first = self.split(start);
+        let end = self.split(run.end);
         self.replace(first..end, &[run]);
         self.join(first + 1);
         self.join(first);

@@ -316,12 +316,15 @@ fn check_against_model(seed: u8) -> u32 {
     const JOBS: usize = 4000;
     let mut random = TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]);
     let mut below = |limit: u32| random.next_u32() % limit;
-    let (backoff, is_work_queue) = (SECOND * [0, 1, 600][usize::from(seed % 3)], seed > 2);
+    let backoff = SECOND * [0, 1, 600][usize::from(seed % 3)];
+    let is_work_queue = seed > 2;
     let mut it = Partition::new(JOBS as i64, Rules { deliveries_max: 1000, backoff, is_work_queue, ..RULES });
     let mut jobs = vec![Job::Queued { not_before: Duration::ZERO, is_unanswered: false }; JOBS];
-    let (mut counts, mut received) = (Counts::default(), [const { Vec::new() }; 3]);
+    let mut counts = Counts::default();
+    let mut received = [const { Vec::new() }; 3];
     for step in 0..400 {
-        let (worker, mut closed) = (below(3) as usize, None);
+        let worker = below(3) as usize;
+        let mut closed = None;
         let holder = Holder(worker as u64);
         match below(20) {
             0..8 => {
@@ -336,8 +339,8 @@ fn check_against_model(seed: u8) -> u32 {
                 for offset in mem::take(&mut received[worker]) {
                     let usual = [Accept, Accept, Reject, Release, Release, Release, Renew][below(7) as usize];
                     let outcome = if step % 100 < 80 { usual } else { Release };
-                    let (time, job) =
-                        ((below(2) == 0).then(|| SECOND * below(900)), &mut jobs[offset as usize]);
+                    let time = (below(2) == 0).then(|| SECOND * below(900));
+                    let job = &mut jobs[offset as usize];
                     let is_own = matches!(job, Job::Held(owner, _) if *owner == holder);
                     let is_valid = is_own || matches!(job, Job::Queued { is_unanswered: true, .. });
                     assert_eq!(
@@ -368,7 +371,8 @@ fn check_against_model(seed: u8) -> u32 {
                 counts.retried += 1;
             }
         }
-        let (window, start) = (&it.window, jobs.iter().take_while(|it| **it == Job::Finished).count() as i64);
+        let window = &it.window;
+        let start = jobs.iter().take_while(|it| **it == Job::Finished).count() as i64;
         assert_eq!((window.counts(), window.start()), (counts, start), "seed {seed}, step {step}");
         assert_eq!((start + window.finished()) as u64, counts.accepted + counts.dropped);
         assert_eq!(runs::Runs::new(start, window.runs.list().to_vec()).as_ref(), Some(&window.runs));

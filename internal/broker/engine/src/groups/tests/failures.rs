@@ -45,7 +45,8 @@ async fn waiting_members_get_an_error_if_assignments_cannot_be_stored() {
     let rejoins = Joining { member_id: Some((&*first.member_id).into()), ..joining(None, "unused") };
     let (follower, leader) =
         tokio::join!(fixture.groups.join(GROUP, joining(None, "b")), fixture.groups.join(GROUP, rejoins));
-    let (leader, follower) = (leader.unwrap(), follower.unwrap());
+    let leader = leader.unwrap();
+    let follower = follower.unwrap();
     MemoryStorage::of(fixture.broker.storage()).groups().fail_changes(Some(StateStoreError::DiskFull));
     let sync = |joined: &Joined, assignments| {
         let member = member(joined);

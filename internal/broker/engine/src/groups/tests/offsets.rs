@@ -256,7 +256,8 @@ async fn concurrent_commits_are_stored_in_order() {
     let member = fixture.alone().await;
     // Each partition has its own thread, which does not wait for one commit before it sends the next.
     let committing = (0..4).map(|partition| {
-        let (groups, member) = (fixture.groups.clone(), member.clone());
+        let groups = fixture.groups.clone();
+        let member = member.clone();
         let offsets: Vec<_> = (1..=COMMITS).map(|offset| fixture.offset(partition, offset)).collect();
         spawn_blocking(move || {
             let commit = async |offset| groups.commit(GROUP, claim(&member), vec![offset]).await.unwrap();

@@ -25,7 +25,8 @@ async fn a_long_step_blocks_no_other_thread() {
     let member = fixture.alone().await;
     let shard = ottla_storage::Shard::of_name;
     let neighbour = (0..).map(|number| format!("g{number}")).find(|id| shard(id) == shard(GROUP)).unwrap();
-    let (groups, id) = (fixture.groups.clone(), neighbour.clone());
+    let groups = fixture.groups.clone();
+    let id = neighbour.clone();
     let step = fixture.groups.run(&neighbour, move |_, _| {
         let (done, outcome) = mpsc::channel();
         std::thread::spawn(move || {

@@ -71,7 +71,8 @@ impl Fixture {
 
     /// Starts another broker on the same storage, without a clean stop.
     async fn crash(&mut self) {
-        let (storage, random) = (self.broker.env().storage.clone(), Arc::new(SeededRandom::new(2)));
+        let storage = self.broker.env().storage.clone();
+        let random = Arc::new(SeededRandom::new(2));
         let broker = Broker::start(storage, BrokerSettings::default(), self.clock.clone(), random).await;
         self.broker = Arc::new(broker.unwrap());
         self.restart().await;

@@ -72,7 +72,8 @@ async fn a_deletion_without_a_broker_notes_the_groups_of_the_topic() {
     let fixture = Fixture::new().await;
     let member = fixture.alone().await;
     fixture.groups.commit(GROUP, claim(&member), vec![fixture.offset(0, 50)]).await.unwrap();
-    let (storage, env) = (fixture.broker.storage(), fixture.broker.env());
+    let storage = fixture.broker.storage();
+    let env = fixture.broker.env();
     let rows = storage.topics().load().await.unwrap();
     let doomed = Vec::from_iter(rows.iter().filter(|it| it.name == "orders"));
     crate::note_offline_deletion(storage.groups(), storage.settings(), &doomed, env.clock.wall())

@@ -37,7 +37,8 @@ impl Ledger {
         let unidentified = findings.iter().map(|it| it.unidentified()).fold(0, usize::saturating_add);
         // When cases end, a broker has room to identify further ones. Those are not new.
         let are_revealed = (unidentified as u64) < were_unidentified;
-        let (cases, earlier_untold) = (present_cases(findings), fold.untold);
+        let cases = present_cases(findings);
+        let earlier_untold = fold.untold;
         let named = self.entries.iter().enumerate().filter(|(_, it)| it.finding.code == code);
         let named = BTreeMap::from_iter(named.map(|(at, it)| (fingerprint(&it.finding.subject), at)));
         for (&case, &Present { size, finding }) in &cases {

@@ -243,7 +243,8 @@ impl Ledger {
 
     pub(crate) fn summary(&self) -> Summary {
         let count = |is_counted: fn(&&Entry) -> bool| self.entries.iter().filter(is_counted).count();
-        let (ended, quiet) = (count(|it| matches!(it.told, Told::Ended)), count(|it| it.is_quiet));
+        let ended = count(|it| matches!(it.told, Told::Ended));
+        let quiet = count(|it| it.is_quiet);
         let folded = self.entries.iter().map(|it| it.fold.len()).sum();
         (self.rested_at, [self.entries.len(), self.untold().count(), ended, quiet, folded])
     }
@@ -273,7 +274,8 @@ impl Ledger {
     fn follow_clock(&mut self, now: i64) {
         self.rested_at = self.rested_at.clamp(0, now + BURST * MESSAGE_INTERVAL);
         for entry in &mut self.entries {
-            (entry.seen_at, entry.calm) = (entry.seen_at.min(now), entry.calm.clamp(CALM_MIN, CALM_MAX));
+            entry.seen_at = entry.seen_at.min(now);
+            entry.calm = entry.calm.clamp(CALM_MIN, CALM_MAX);
             if let Told::Nothing(at) | Told::Lasts(at, _) = &mut entry.told {
                 *at = now.min(*at);
             }
@@ -305,8 +307,10 @@ impl Entry {
             Told::Lasts(_, told) if told.size == 0 && told.code == finding.code => told.size = finding.size,
             _ => {}
         }
-        (self.finding, self.seen_at) = (finding, now);
-        (self.is_quiet, self.is_unobserved) = (false, false);
+        self.finding = finding;
+        self.seen_at = now;
+        self.is_quiet = false;
+        self.is_unobserved = false;
     }
 
     fn hold(&mut self, now: i64) {
@@ -315,7 +319,8 @@ impl Entry {
     }
 
     fn end(&mut self) {
-        (self.told, self.fold) = (Told::Ended, Fold::default());
+        self.told = Told::Ended;
+        self.fold = Fold::default();
     }
 
     /// Notes that the report lacks its case.
@@ -327,7 +332,8 @@ impl Entry {
             Absence::Crowded => (self.seen_at, self.is_quiet) = (now, true),
             Absence::Quiet(note) => {
                 (self.finding.broker, self.finding.run) = (note.broker, note.run);
-                (self.seen_at, self.is_quiet) = (now, true);
+                self.seen_at = now;
+                self.is_quiet = true;
             }
             // The entry stays for a while, or the ledger of another broker would bring it back.
             Absence::Replaced if now >= self.seen_at + self.calm => {

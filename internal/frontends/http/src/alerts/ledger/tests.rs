@@ -236,7 +236,8 @@ fn after(fault: &Finding, next: impl Fn() -> Report) -> Vec<String> {
 #[test]
 fn a_fault_that_becomes_a_note_is_quiet_until_it_returns_or_ends() {
     for (code, note) in [("group-stuck", "group-stopped"), ("queue-dead-letters", "queue-old-letters")] {
-        let (warning, note) = (|| report([case(code, "a")]), || unsent(note, "a"));
+        let warning = || report([case(code, "a")]);
+        let note = || unsent(note, "a");
         let expected = ["Begun", "Lasts", "Begun", "Lasts", "Resolved"].map(|it| format!("{it} {code} a"));
         assert_eq!(story(&[&warning, &note, &warning, &note, &|| report([])]), expected);
     }
@@ -271,7 +272,8 @@ fn a_fault_that_is_replaced_or_ignored_has_no_end() {
 
 #[test]
 fn the_offsets_of_a_stopped_group_expire_without_an_end_of_its_alert() {
-    let (stuck, stopped) = (|| report([case("group-stuck", "a")]), || unsent("group-stopped", "a"));
+    let stuck = || report([case("group-stuck", "a")]);
+    let stopped = || unsent("group-stopped", "a");
     let heard = story(&[&stuck, &stopped, &|| unsent("offsets-expired", "a"), &|| report([])]);
     assert_eq!(heard, ["Begun group-stuck a", "Lasts group-stuck a"]);
 }
@@ -289,7 +291,8 @@ fn the_ledger_of_another_broker_does_not_bring_back_a_replaced_fault() {
 fn a_lost_observation_resolves_nothing() {
     let restarted = || Report { runs: vec![(Some(2), 5)], ..Report::default() };
     let without_broker = || Report { runs: vec![(Some(1), 1)], ..Report::default() };
-    let (failed, stuck) = (case("task-failed", "a"), case("group-stuck", "a"));
+    let failed = case("task-failed", "a");
+    let stuck = case("group-stuck", "a");
     assert_eq!(after(&failed, || report([])), ["Resolved task-failed a"]);
     assert_eq!(after(&failed, restarted), ["Ended task-failed a"]);
     assert_eq!(after(&stuck, restarted), ["Resolved group-stuck a"]);
@@ -339,7 +342,8 @@ fn a_message_is_undelivered_until_it_arrives_or_has_become_needless() {
         assert!(ledger.is_undelivered());
         ledger
     };
-    let (mut arrived, mut needless) = (failed(), failed());
+    let mut arrived = failed();
+    let mut needless = failed();
     arrived.confirm(600_000);
     needless.observe(&unsent("group-stuck", "a"), 610_000);
     assert!(!arrived.is_undelivered() && !needless.is_undelivered());
@@ -364,7 +368,8 @@ fn the_ledger_and_the_report_of_version_0_5_are_understood() {
 #[test]
 fn each_restore_repeats_the_faults_that_remain_and_ends_the_others() {
     let mut ledger = Ledger::default();
-    let (remains, first) = (case("retention-paused", ""), case("data-restored", "first"));
+    let remains = case("retention-paused", "");
+    let first = case("data-restored", "first");
     run(&mut ledger, 0..100, |_| report([remains.clone(), first.clone(), case("group-stuck", "mail")]));
     let messages =
         run(&mut ledger, 100..1000, |_| report([remains.clone(), case("data-restored", "second")]));

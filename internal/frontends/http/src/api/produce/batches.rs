@@ -85,7 +85,8 @@ impl Rules {
     }
 
     fn parse(&mut self, body: &[u8], parser: Parser) -> Result<Prepared, Error> {
-        let (records, broker) = (input::records(body)?, self.broker.clone());
+        let records = input::records(body)?;
+        let broker = self.broker.clone();
         let largest = records.iter().map(|it| it.get().len()).max().unwrap_or(0);
         // An ordinary body has reserved a decoded copy of all records, but they are decoded one at a time.
         let (for_body, unused) = if body.len() > self.ordinary_body_bytes {
@@ -113,7 +114,8 @@ impl Rules {
         parser: Parser,
         encoder: &mut Encoder<'_>,
     ) -> Result<(Vec<Batch>, Vec<Outcome>), Error> {
-        let (mut outcomes, mut by_partition) = (Vec::new(), HashMap::<_, Vec<(BatchBuilder, Vec<_>)>>::new());
+        let mut outcomes = Vec::new();
+        let mut by_partition = HashMap::<_, Vec<(BatchBuilder, Vec<_>)>>::new();
         for (index, json) in records.iter().enumerate() {
             let mut input = parser(json).map_err(|it| in_record(index, it))?;
             // Confluent's spelling of a JSON key can be longer than the client's.
@@ -161,7 +163,8 @@ impl Rules {
 
     /// Refuses a record that would make its whole batch fail.
     fn check(&self, record: &NewRecord<'_>) -> Result<(), Error> {
-        let (size, most) = (BatchBuilder::new().would_be_size(record), self.limits.size_max);
+        let size = BatchBuilder::new().would_be_size(record);
+        let most = self.limits.size_max;
         if size > most {
             let why = format!("the record takes {size} bytes, but max.message.bytes allows {most}");
             return Err(self.reporter.record(RefusedFor::Size, Error::invalid(why)));

@@ -32,11 +32,13 @@ pub(super) async fn deliver(
     mut batches: Vec<Batch>,
     outcomes: &mut [Outcome],
 ) {
-    let (appender, broker) = (request.services.handle.appender(), request.broker());
+    let appender = request.services.handle.appender();
+    let broker = request.broker();
     let deadline = Instant::now() + TAKEOVER_PATIENCE;
     loop {
         appender.ready(batches.iter().map(|it| it.bytes.len()).sum()).await;
-        let (peers, mut tickets) = (Peers::of(broker), Vec::with_capacity(batches.len()));
+        let peers = Peers::of(broker);
+        let mut tickets = Vec::with_capacity(batches.len());
         for Batch { partition, bytes, indexes } in &batches {
             tickets.push(if is_reachable(broker, &peers, topic, *partition) {
                 let prepared =
@@ -52,7 +54,8 @@ pub(super) async fn deliver(
             });
         }
         // A repeated batch must not follow a later one of its partition, so the last batches are examined first.
-        let (mut refused, mut finished) = (Vec::new(), HashSet::new());
+        let mut refused = Vec::new();
+        let mut finished = HashSet::new();
         for (ticket, batch) in tickets.into_iter().zip(batches).rev() {
             let partition = batch.partition;
             let base = match ticket {

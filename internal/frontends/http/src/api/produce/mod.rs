@@ -61,7 +61,8 @@ pub(crate) async fn native(request: Request) -> Answer {
 pub(crate) async fn confluent(request: Request) -> Answer {
     let reporter = Reporter::of(&request);
     let answer = complete(Box::pin(async move {
-        let (broker, name) = (request.broker(), &request.names[0]);
+        let broker = request.broker();
+        let name = &request.names[0];
         request.check(Operation::Write, ResourceKind::Topic, name)?;
         let parser = confluent::parser(&request.content_type)?;
         // Confluent's proxy is a Kafka producer, so it creates topics like one.
@@ -89,7 +90,8 @@ async fn prepare(
     parser: Parser,
 ) -> Result<Prepared, Error> {
     let broker = request.broker();
-    let (peers, all) = (Peers::of(broker), 0..topic.partitions.len());
+    let peers = Peers::of(broker);
+    let all = 0..topic.partitions.len();
     let is_reachable = |partition: &usize| is_reachable(broker, &peers, topic, *partition);
     let reaches_all = broker.ownership().leads_all(topic) || all.clone().all(|it| is_reachable(&it));
     let rules = Rules {

@@ -54,7 +54,8 @@ pub(super) fn parse(json: &RawValue) -> Result<Input<'_>, Error> {
         .into_iter()
         .map(|it| Ok((it.name, it.value.map(header).transpose()?)))
         .collect::<Result<_, Error>>()?;
-    let ((key, key_json), (value, value_json)) = (key_or_value(key)?, key_or_value(value)?);
+    let (key, key_json) = key_or_value(key)?;
+    let (value, value_json) = key_or_value(value)?;
     Ok(Input { partition, key, value, headers, unencoded: [key_json, value_json] })
 }
 

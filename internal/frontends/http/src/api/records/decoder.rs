@@ -270,7 +270,8 @@ mod tests {
     #[tokio::test]
     async fn a_step_waits_for_memory_only_once() {
         let memory = Budget::new(1 << 20).with_headroom(1 << 18);
-        let (taken, shared) = (memory.try_reserve(700_000), memory.clone());
+        let taken = memory.try_reserve(700_000);
+        let shared = memory.clone();
         let first = spawn_blocking(move || {
             let mut work = WorkMemory::default();
             assert!(!work.grow(200_000, 300_000, &shared));

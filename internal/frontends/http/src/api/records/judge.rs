@@ -63,7 +63,8 @@ impl Judge {
     }
 
     pub(super) fn begin_window(&mut self) {
-        (self.deadline, self.batch) = (CpuDeadline::after(WINDOW_TIME_MAX), None);
+        self.deadline = CpuDeadline::after(WINDOW_TIME_MAX);
+        self.batch = None;
     }
 
     /// Whether one search through its whole batch shows that a record needs no verdict.
@@ -92,7 +93,8 @@ impl Judge {
         let view = view(partition, record);
         self.unchecked_bytes += 16 + view.key.map_or(0, <[u8]>::len) + view.value.map_or(0, <[u8]>::len);
         if self.unchecked_bytes > CHECK_BYTES {
-            (self.unchecked_bytes, self.is_late) = (0, self.deadline.has_passed());
+            self.unchecked_bytes = 0;
+            self.is_late = self.deadline.has_passed();
         }
         self.decoder.lacks_memory = false;
         self.decoder.is_unparsed = false;

@@ -137,7 +137,8 @@ impl Line {
 
     fn record(&mut self, found: &Found<'_>, judge: &mut Judge) -> io::Result<()> {
         let Found { partition, record, .. } = found;
-        let (offset, time) = (record.offset.0, record.timestamp.0);
+        let offset = record.offset.0;
+        let time = record.timestamp.0;
         write!(self, r#"{{"type":"record","partition":{partition},"offset":{offset},"time":{time}"#)?;
         self.data("key", Scope::Key, record.key, judge)?;
         self.data("value", Scope::Value, record.value, judge)?;
@@ -156,7 +157,8 @@ impl Line {
     fn data(&mut self, name: &str, scope: Scope, data: Option<&[u8]>, judge: &mut Judge) -> io::Result<()> {
         let Some(bytes) = data else { return write!(self, r#","{name}":null"#) };
         write!(self, r#","{name}":{{"size":{}"#, bytes.len())?;
-        let (shown, text) = (&bytes[..bytes.len().min(self.data_max)], str::from_utf8(bytes));
+        let shown = &bytes[..bytes.len().min(self.data_max)];
+        let text = str::from_utf8(bytes);
         match text {
             Ok(text) => self.text("text", text)?,
             Err(_) => write!(self, r#","base64":"{}""#, Base64Display::new(shown, &STANDARD))?,

@@ -158,7 +158,8 @@ impl Searches {
             source.reads_at_once(),
         )?;
         let reply = Reply::lines(async move |lines| {
-            let (sender, mut last) = (Sender { lines, format }, search.progress());
+            let sender = Sender { lines, format };
+            let mut last = search.progress();
             sender.begin().await;
             if let Err(error) = self.run(search, source, &sender, &mut last).await {
                 (last["reason"], last["error"]) = ("error".into(), error.message.into());
@@ -181,7 +182,8 @@ impl Searches {
         let mut short_since = None;
         loop {
             let current = source.topic().await?;
-            let (topic, turn) = (current.clone(), self.turn.clone());
+            let topic = current.clone();
+            let turn = self.turn.clone();
             // A task, because a client that does not read must not keep its turn. The set ends it if the client leaves.
             let mut step = JoinSet::new();
             step.spawn(async move {

@@ -109,7 +109,8 @@ impl Options {
             Purpose::Analysis => &["key_as", "protobuf_as", "partition", "time"],
         })?;
         let flag = |name| query.value::<bool>(name).map(Option::unwrap_or_default);
-        let (follows, partition) = (flag("follow")?, query.value("partition")?);
+        let follows = flag("follow")?;
+        let partition = query.value("partition")?;
         let partitions = partitions::select(topic, partition)?.len();
         let format = match query.choice("format", &["stream", "jsonl", "csv"])? {
             "jsonl" => Format::JsonLines,
@@ -207,8 +208,8 @@ impl Options {
     }
 
     fn read_cursor(&mut self, cursor: &str) -> Option<Vec<i64>> {
-        let (mut offset, mut differences) =
-            (0_i64, cursor.strip_prefix(&self.cursor_head())?.strip_prefix('.')?);
+        let mut offset = 0_i64;
+        let mut differences = cursor.strip_prefix(&self.cursor_head())?.strip_prefix('.')?;
         if let Some((before, time)) = differences.split_once('t') {
             (differences, self.latest) = (before, Some(TimestampMs(time.parse().ok()?)));
         }
@@ -242,8 +243,8 @@ fn with_key(query: &Query, has_key_subject: Option<bool>) -> Result<ottla_search
 }
 
 fn conditions(query: &Query) -> Result<ottla_search::Query, Error> {
-    let (scope, case) =
-        (parsed(query, "in")?.unwrap_or_default(), parsed(query, "case")?.unwrap_or_default());
+    let scope = parsed(query, "in")?.unwrap_or_default();
+    let case = parsed(query, "case")?.unwrap_or_default();
     let exact =
         [("key", Scope::Key), ("header", Scope::Header), ("value", Scope::Value), ("any", Scope::Any)];
     let exact = exact.map(|(name, scope)| {

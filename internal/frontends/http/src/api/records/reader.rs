@@ -94,8 +94,10 @@ impl<'a> Reader<'a> {
         if read.deleted() > 0 {
             self.missed.deleted.get_or_insert(partition);
         }
-        let (log, useful) = (&self.topic.partitions[partition], Offset(useful.start)..Offset(useful.end));
-        let (reader, mut invalid) = (self.broker.reader(), None);
+        let log = &self.topic.partitions[partition];
+        let useful = Offset(useful.start)..Offset(useful.end);
+        let reader = self.broker.reader();
+        let mut invalid = None;
         let covered = reader.visit_blocking(&mut self.worker, log, read, useful, &mut |found| {
             match found {
                 Ok((record, batch)) => each(record, batch),
@@ -151,7 +153,8 @@ impl<'a> Reader<'a> {
         wanted: &Range<i64>,
         bytes_max: usize,
     ) -> Result<VisibleRead, ReadError> {
-        let (log, bytes) = (&self.topic.partitions[partition], self.read_bytes(partition, wanted));
+        let log = &self.topic.partitions[partition];
+        let bytes = self.read_bytes(partition, wanted);
         read_visible(log, Offset(wanted.start)..Offset(wanted.end), bytes.min(bytes_max), self.isolation)
             .await
     }

@@ -100,7 +100,10 @@ impl Scan {
             return 0;
         }
         self.rest = self.end..end;
-        (self.end, self.time, self.span, self.renewals) = (end, None, 1, self.renewals + 1);
+        self.end = end;
+        self.time = None;
+        self.span = 1;
+        self.renewals += 1;
         end - self.rest.start
     }
 
@@ -129,7 +132,8 @@ impl Scan {
 
     /// The partition with the greatest priority is next. `None` at the end.
     pub(super) fn priority(&self, newest_first: bool) -> Option<(i64, bool)> {
-        let (time, has_hit) = (self.hits.front().map(|it| it.time).or(self.time), !self.hits.is_empty());
+        let time = self.hits.front().map(|it| it.time).or(self.time);
+        let has_hit = !self.hits.is_empty();
         let urgency = time.map_or(i64::MAX, |time| if newest_first { time } else { time.saturating_neg() });
         (has_hit || !self.rest.is_empty()).then_some((urgency, has_hit))
     }
@@ -217,9 +221,10 @@ impl Scan {
         judge: &mut Judge,
         hits_max: usize,
     ) -> Result<Window, Error> {
-        let (Range { start, end }, wanted) = (self.rest.clone(), self.next_window(options.newest_first));
-        let (mut window, mut next) =
-            (Window { offsets: wanted.start..wanted.start, ..Window::default() }, start);
+        let Range { start, end } = self.rest.clone();
+        let wanted = self.next_window(options.newest_first);
+        let mut window = Window { offsets: wanted.start..wanted.start, ..Window::default() };
+        let mut next = start;
         judge.begin_window();
         loop {
             let unread = window.offsets.end..wanted.end;
@@ -251,7 +256,8 @@ impl Scan {
 
 impl Window {
     fn add(&mut self, record: &Record<'_>, verdict: Verdict, options: &Options, hits_max: usize) {
-        let (time, before) = (record.timestamp.0, self.counts);
+        let time = record.timestamp.0;
+        let before = self.counts;
         self.counts.records = before.records.saturating_add(1);
         self.counts.unparsed = before.unparsed.saturating_add((verdict == Verdict::Unparsed).into());
         self.times = Some((self.times.map_or(time, |it| it.0), time));

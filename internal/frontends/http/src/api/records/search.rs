@@ -88,7 +88,9 @@ impl Search {
         large_lines: Budget,
         reads_at_once: usize,
     ) -> Result<Self, Error> {
-        let (mut scans, mut offsets, mut missed) = (Vec::new(), 0, Missed::default());
+        let mut scans = Vec::new();
+        let mut offsets = 0;
+        let mut missed = Missed::default();
         for (at, partition) in options.partitions(topic)?.into_iter().enumerate() {
             if options.left_out.binary_search(&partition).is_ok() {
                 // The cursor keeps the start, so that a later search can read this partition.
@@ -344,7 +346,8 @@ impl Search {
     /// Looks up the times in each partition. Returns whether that is complete.
     fn seek(&mut self, topic: &Topic, deadline: Instant) -> Result<bool, Error> {
         while self.time_lookups > 0 && Instant::now() < deadline {
-            let (first, options) = (self.time_lookups.saturating_sub(self.reads_at_once), &self.options);
+            let first = self.time_lookups.saturating_sub(self.reads_at_once);
+            let options = &self.options;
             let seek = async |scan: &mut Scan| {
                 let mut rest = scan.rest.clone();
                 if let Some(time) = time_to_skip_to(options) {
@@ -444,7 +447,9 @@ impl Search {
         deadline: Instant,
         selected: &mut Vec<Selected>,
     ) -> Result<Status, Error> {
-        let (newest_first, hits_max, mut bytes) = (self.options.newest_first, self.hits_max(), 0);
+        let newest_first = self.options.newest_first;
+        let hits_max = self.hits_max();
+        let mut bytes = 0;
         let entry = |(at, scan): (usize, &Scan)| Some((scan.priority(newest_first)?, at));
         let mut queue = BinaryHeap::from_iter(self.scans.iter().enumerate().filter_map(entry));
         let mut is_late = false;
@@ -463,10 +468,12 @@ impl Search {
                 return Ok(Status::Searching);
             } else if let Some(hit) = scan.hits.pop_front() {
                 selected.push((scan.partition, hit.offset, selected.len()));
-                (self.sent, bytes) = (self.sent + 1, bytes + hit.len);
+                self.sent += 1;
+                bytes += hit.len;
             } else {
                 // The partitions whose turn comes soon share the wait.
-                let (is_small, count) = (scan.needs_small_window(), self.reads_at_once - 1);
+                let is_small = scan.needs_small_window();
+                let count = self.reads_at_once - 1;
                 let next = Vec::from_iter(std::iter::from_fn(|| queue.pop()).take(count).map(|(_, at)| at));
                 let mut together = vec![at];
                 for &other in &next {
@@ -540,7 +547,8 @@ impl Search {
                 );
             }
             while let Some((partition, offsets)) = first_read(rest) {
-                let (mut next, mut failure) = (offsets.start, Ok(()));
+                let mut next = offsets.start;
+                let mut failure = Ok(());
                 let useful = next..rest.last().map_or(next, |it| it.1 + 1);
                 let covered = reader.read(partition, offsets, useful, &mut |record, batch| {
                     let offset = record.offset.0;

@@ -35,7 +35,8 @@ impl Source {
         options: &mut Options,
         purpose: Purpose,
     ) -> Result<Self, Error> {
-        let (mut partitions, mut followed) = (options.partitions(topic)?, Followed::default());
+        let mut partitions = options.partitions(topic)?;
+        let mut followed = Followed::default();
         // A broker that was frozen may have lost its partitions, and would miss their newest records. The database no longer answers it.
         if !matches!(timeout(TAKEOVER_PATIENCE, request.broker().controller().catch_up()).await, Ok(Ok(()))) {
             return Err(Error::unavailable("the database does not answer this broker; try again"));
@@ -43,7 +44,8 @@ impl Source {
         let mut lacking = followed.reach(request.broker().ownership(), topic, &partitions, PATIENCE).await;
         lacking.sort();
         if let Some(first) = lacking.first() {
-            let (error, all) = (Peers::of(request.broker()).not_leader(topic, *first), partitions.len());
+            let error = Peers::of(request.broker()).not_leader(topic, *first);
+            let all = partitions.len();
             // A file cannot carry a warning. And any candidate for a key may have its newest record.
             if options.format.is_file() || purpose == Purpose::LastValue || lacking.len() == all {
                 return Err(error);

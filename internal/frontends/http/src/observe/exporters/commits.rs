@@ -57,11 +57,14 @@ impl Commits {
 
     async fn read_all(services: &Services) -> Result<Self, Error> {
         let _turn = services.observed.exporters.reading_commits.lock().await;
-        let (broker, snapshot) = (services.broker(), services.lag.snapshot().await);
+        let broker = services.broker();
+        let snapshot = services.lag.snapshot().await;
         if let Some(error) = &snapshot.error {
             return Err(Error::unavailable(error));
         }
-        let (mut topics, mut bytes, mut memory) = (Vec::new(), 0_usize, try_reserve(broker.memory(), 0)?);
+        let mut topics = Vec::new();
+        let mut bytes = 0_usize;
+        let mut memory = try_reserve(broker.memory(), 0)?;
         for group in shown(&snapshot).map(|it| &it.overview.id) {
             let mut positions = positions(broker, group, false).await.map_err(Error::unavailable)?;
             positions.retain(|it| it.is_led);

@@ -97,12 +97,15 @@ const RUNNING: u64 = 3;
 pub(in crate::observe) async fn answer(services: &Services) -> Reply {
     let lag = facts::lag(services).await;
     let reply = Reply::lines(|lines| {
-        let (broker, mut scrape) = (services.broker(), Scrape::new(services.broker(), lines));
+        let broker = services.broker();
+        let mut scrape = Scrape::new(services.broker(), lines);
         controller(&mut scrape);
         server(&mut scrape);
         connections(&mut scrape.out, services);
-        let (recent, now) = (&services.observed.exporters.recent_requests, broker.clock().monotonic());
-        let (requests, threads) = (broker.metrics().requests(), broker.metrics().network_threads.times());
+        let recent = &services.observed.exporters.recent_requests;
+        let now = broker.clock().monotonic();
+        let requests = broker.metrics().requests();
+        let threads = broker.metrics().network_threads.times();
         recent.borrow_mut().write(&mut scrape.out, &requests, threads, now);
         if let Some(lag) = lag.filter(|it| !it.is_incomplete) {
             groups(&mut scrape.out, &lag);
@@ -176,7 +179,8 @@ fn server(Scrape { out, broker, topics, view, .. }: &mut Scrape) {
 }
 
 fn connections(out: &mut Exposition, services: &Services) {
-    let (open, mut counts) = (services.broker().metrics().connections.all(), BTreeMap::<&str, usize>::new());
+    let open = services.broker().metrics().connections.all();
+    let mut counts = BTreeMap::<&str, usize>::new();
     for connection in &open {
         *counts.entry(&connection.listener).or_default() += 1;
     }

@@ -47,7 +47,8 @@ const COMMITS: [CommitGauge; 2] = [
 
 pub(in crate::observe) async fn answer(services: &Services) -> Answer {
     status::check_cluster(services)?;
-    let (commits, broker) = (Commits::read(services).await?, services.broker().clone());
+    let commits = Commits::read(services).await?;
+    let broker = services.broker().clone();
     let reply = Reply::lines(|lines| async move {
         let mut scrape = Scrape::new(&broker, lines);
         // The groups come first, because they hold memory.

@@ -39,7 +39,8 @@ pub(super) struct Scrape {
 
 impl Scrape {
     pub(super) fn new(broker: &Arc<Broker>, lines: Lines) -> Self {
-        let (topics, view) = (broker.topics(), broker.ownership().view());
+        let topics = broker.topics();
+        let view = broker.ownership().view();
         Self { out: Exposition::default(), broker: broker.clone(), topics, view, lines }
     }
 
@@ -61,8 +62,9 @@ impl Scrape {
 
     /// Writes each gauge for all partitions that this broker leads.
     pub(super) async fn partitions(&mut self, gauges: &[PartitionGauge]) {
-        let (topics, brokers, leader) =
-            (self.topics.clone(), self.view.nodes.len(), self.broker.settings().node_id);
+        let topics = self.topics.clone();
+        let brokers = self.view.nodes.len();
+        let leader = self.broker.settings().node_id;
         let zones = self
             .broker
             .ownership()

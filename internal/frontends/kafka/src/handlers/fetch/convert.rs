@@ -81,7 +81,8 @@ impl JobError for Failure {
 
 /// Converts the records of partitions whose first batch the client cannot read.
 pub(super) async fn convert(context: &Context, readable: Readable, slots: &mut [Slot<'_>]) {
-    let (mut bytes_left, mut may_wait) = (context.broker().settings().memory.converted_response, true);
+    let mut bytes_left = context.broker().settings().memory.converted_response;
+    let mut may_wait = true;
     // Old clients list their partitions in the same order each time. Starting with a random one ensures that
     // each partition is served eventually.
     let first = context.broker().random().next_u64() as usize % slots.len();
@@ -153,7 +154,8 @@ impl Stored<'_> {
         mut offset: Offset,
         mut size: usize,
     ) -> Result<Found, Failure> {
-        let (memory, workers) = (&context.memory, context.broker().workers());
+        let memory = &context.memory;
+        let workers = context.broker().workers();
         // This also covers the stored records, while they wait for a worker.
         let mut expected = 2 * size;
         loop {
@@ -172,7 +174,9 @@ impl Stored<'_> {
             }
             let request = ReadRequest::new(offset, size.min(PARTITION_BYTES_MAX));
             let read = self.log.read_now_or_later(ReadRequest { end: self.end, ..request }).await?;
-            let (loaded, readable, bytes_max) = (read.bytes(), self.readable, self.bytes_max);
+            let loaded = read.bytes();
+            let readable = self.readable;
+            let bytes_max = self.bytes_max;
             let mut job = Conversion { read, readable, from: offset, bytes_max, limits: workers.limits() };
             let Converted { bytes, next } = if loaded <= INLINE_BYTES && !may_be_compressed(&job.read.pieces)
             {
@@ -183,7 +187,8 @@ impl Stored<'_> {
             };
             if bytes.len() > expected {
                 drop(held);
-                (held, expected) = (memory.try_reserve_converted(bytes.len()), bytes.len());
+                held = memory.try_reserve_converted(bytes.len());
+                expected = bytes.len();
             }
             // A result without memory is dropped, and made again when the memory is free.
             let Some(mut held) = held else { continue };
@@ -197,7 +202,9 @@ impl Stored<'_> {
             if next >= self.end {
                 return Ok(Found::End);
             }
-            (offset, size, expected) = (next, PARTITION_BYTES_MAX, 2 * PARTITION_BYTES_MAX);
+            offset = next;
+            size = PARTITION_BYTES_MAX;
+            expected = 2 * PARTITION_BYTES_MAX;
         }
     }
 }
@@ -221,7 +228,9 @@ struct Conversion {
 impl Conversion {
     /// Converts up to `bytes_max` bytes, but at least one batch. Omits a truncated last batch.
     fn run(&self, worker: &mut Worker) -> Result<Converted, Failure> {
-        let (mut parts, mut size, mut next) = (Vec::new(), 0, self.from);
+        let mut parts = Vec::new();
+        let mut size = 0;
+        let mut next = self.from;
         for batch in Batches::new(self.load(worker)?).map_while(Result::ok) {
             let part = match self.convert(worker, &batch) {
                 Ok(part) if size == 0 => part,
@@ -231,7 +240,8 @@ impl Conversion {
                 // The client will fetch this batch with its next request.
                 _ => break,
             };
-            (size, next) = (size + part.len(), batch.header().next_offset());
+            size += part.len();
+            next = batch.header().next_offset();
             parts.extend((!part.is_empty()).then_some(part));
         }
         Ok(Converted {

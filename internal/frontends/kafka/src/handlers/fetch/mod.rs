@@ -49,7 +49,8 @@ async fn answer(context: Context, call: Call, request: FetchRequest) -> Result<F
     };
     if memory::admit(&context, fetching.partitions.len()).await.is_err() {
         // Kafka gives the same answer to a consumer that exceeds its quota.
-        let (session_id, throttle_time_ms) = (fetching.session_id(), REFUSED_PAUSE_MS);
+        let session_id = fetching.session_id();
+        let throttle_time_ms = REFUSED_PAUSE_MS;
         return refuse(FetchResponse { session_id, throttle_time_ms, ..FetchResponse::default() });
     }
     context.pause_if_wide(fetching.partitions.len()).await;

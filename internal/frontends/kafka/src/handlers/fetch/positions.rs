@@ -41,7 +41,8 @@ pub(super) async fn report(
     slots: &[Slot<'_>],
     now: Duration,
 ) {
-    let (session, watch) = (&context.session, context.broker().env().consumer_watch());
+    let session = &context.session;
+    let watch = context.broker().env().consumer_watch();
     let succeeded =
         slots.iter().filter(|slot| slot.result.error == ErrorCode::NONE && slot.result.preferred.is_none());
     watch.note_success(consumer, succeeded.flat_map(|slot| &slot.log).map(|log| log.id()), now);

@@ -56,19 +56,22 @@ impl<'a> Reader<'a> {
     pub(super) fn new(context: &'a Context, call: Call, request: &FetchRequest) -> Self {
         let [min_bytes, max_bytes] = [request.min_bytes, request.max_bytes].map(|it| it.max(0) as usize);
         let max_bytes = max_bytes.min(context.broker().settings().fetch_max_bytes as usize);
-        let (readable, isolation) = (Readable::of(call.version), isolation(request.isolation_level));
+        let readable = Readable::of(call.version);
+        let isolation = isolation(request.isolation_level);
         // A full response is enough.
         Self { context, readable, isolation, min_bytes: min_bytes.min(max_bytes.max(1)), max_bytes }
     }
 
     /// Reads the stale partitions, until the response is full.
     pub(super) async fn read(&self, slots: &mut [Slot<'_>]) {
-        let (context, began) = (self.context, Instant::now());
+        let context = self.context;
+        let began = Instant::now();
         let quota = context.fetch_quota().unwrap_or(usize::MAX);
         let mut space = Space { bytes: self.max_bytes.min(quota), at_least_one: quota > 0, filled: 0 };
         let mut announcer = Announcer { reader: self, end: 0, lists: Vec::new().into_iter() };
         // The announced reads are under way, and the next fetch may begin elsewhere. So they get more time.
-        let (is_late, is_overdue) = (read_limit(context, 1), read_limit(context, 2));
+        let is_late = read_limit(context, 1);
+        let is_overdue = read_limit(context, 2);
         let mut reads = 0;
         for index in 0..slots.len() {
             let is_late = !space.at_least_one && is_late();
@@ -154,11 +157,14 @@ impl<'a> Reader<'a> {
         read: Read,
         ReadRequest { max_bytes, end, .. }: ReadRequest,
     ) -> Option<ReadRequest> {
-        let (bytes, next) = (read.bytes(), read.continues_at());
+        let bytes = read.bytes();
+        let next = read.continues_at();
         let readable_bytes = self.readable.readable_bytes(&read.pieces).min(bytes);
-        (result.bounds, result.more) = (Some(read.bounds), read.more);
+        result.bounds = Some(read.bounds);
+        result.more = read.more;
         if result.bytes + readable_bytes == 0 {
-            (result.bytes, result.to_convert) = (bytes, bytes > 0);
+            result.bytes = bytes;
+            result.to_convert = bytes > 0;
             return None;
         }
         result.parts.extend(first_bytes(parts(self.context, log, read), readable_bytes));
@@ -208,7 +214,8 @@ impl Announcer<'_> {
     /// Lists the aborted transactions of several partitions together, because a cluster keeps them in its bucket.
     async fn list_and_announce(&self, slots: &[Slot<'_>], space: usize) -> Vec<Listed> {
         let prepare = async |at: usize| {
-            let (slot, request) = (&slots[at], request_of(&slots[at], space));
+            let slot = &slots[at];
+            let request = request_of(&slots[at], space);
             let log = slot.stale_log().filter(|log| has_records(log, slot))?;
             let aborted = list_aborted(log, ReadRequest { at_least_one: true, ..request }).await;
             if let (1.., Ok(aborted)) = (at, &aborted) {

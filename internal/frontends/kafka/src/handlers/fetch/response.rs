@@ -117,10 +117,13 @@ pub(super) async fn encode(
     session_id: i32,
     mut slots: Vec<Slot<'_>>,
 ) -> Result<Frame, EncodeError> {
-    let (mut responses, mut externals, mut count) = (Vec::new(), Vec::new(), 0);
+    let mut responses = Vec::new();
+    let mut externals = Vec::new();
+    let mut count = 0;
     for of_topic in slots.chunk_by_mut(|one, next| one.wanted.topic == next.wanted.topic) {
         let (name, id) = of_topic[0].wanted.topic.name_and_id();
-        let (topic_id, mut partitions) = (id.unwrap_or_default(), Vec::with_capacity(of_topic.len()));
+        let topic_id = id.unwrap_or_default();
+        let mut partitions = Vec::with_capacity(of_topic.len());
         for Slot { wanted, result, .. } in of_topic {
             if result.error != ErrorCode::NONE {
                 metrics::topic_error(&name, topic_id, result.error, |it| &it.fetches);

@@ -41,8 +41,10 @@ pub(super) async fn resolve<'a>(
     request: &FetchRequest,
     partitions: &'a [Wanted],
 ) -> Vec<Slot<'a>> {
-    let (mut slots, rack) = (find_logs(context, request, partitions), &request.rack_id);
-    let (is_near, mut followed) = (is_near(context, rack), FollowedLogs::default());
+    let mut slots = find_logs(context, request, partitions);
+    let rack = &request.rack_id;
+    let is_near = is_near(context, rack);
+    let mut followed = FollowedLogs::default();
     if is_near {
         let logs = slots.iter().filter_map(|slot| Some((slot.log.as_ref().ok()?, Some(slot.offset))));
         followed = Box::pin(FollowedLogs::of(context, logs)).await;
@@ -51,7 +53,8 @@ pub(super) async fn resolve<'a>(
         slot.assign_role(context, &followed);
         if let Ok(log) = &slot.log {
             let offsets = gaps::readable(&**log, slot.offset, gaps::may_show_markers(call, request));
-            (slot.offset, slot.end) = (offsets.start, offsets.end);
+            slot.offset = offsets.start;
+            slot.end = offsets.end;
         }
     }
     // KafkaJS would wait minutes for a follower that has left, even in a new leader epoch.
@@ -142,6 +145,7 @@ async fn refer_to_rack(context: &Context, rack: &str, slots: &mut [Slot<'_>]) {
     let preferred = preferred_replicas(context, rack, movable).await;
     for (slot, preferred) in slots.iter_mut().zip(preferred).filter(|(_, node)| node.is_some()) {
         let Ok(log) = &slot.log else { continue };
-        (slot.role, slot.result) = (None, PartitionResult { preferred, ..PartitionResult::empty(log) });
+        slot.role = None;
+        slot.result = PartitionResult { preferred, ..PartitionResult::empty(log) };
     }
 }

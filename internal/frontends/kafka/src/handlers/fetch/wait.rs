@@ -39,7 +39,8 @@ pub(super) async fn read_when_ready(reader: &Reader<'_>, slots: &mut [Slot<'_>],
 }
 
 async fn wait(reader: &Reader<'_>, slots: &mut [Slot<'_>], deadline: Instant) {
-    let (context, mut advanced) = (reader.context, HashSet::new());
+    let context = reader.context;
+    let mut advanced = HashSet::new();
     let mut watch = context.broker_handle.watch([]);
     for (slot, count) in slots.iter_mut().zip(1..) {
         watch.add(&slot.log);
@@ -48,7 +49,8 @@ async fn wait(reader: &Reader<'_>, slots: &mut [Slot<'_>], deadline: Instant) {
         slot.result.drop_records();
         context.pause_after(count).await;
     }
-    let (mut stopping, is_large) = (context.stopping.clone(), slots.len() >= LARGE_PARTITIONS);
+    let mut stopping = context.stopping.clone();
+    let is_large = slots.len() >= LARGE_PARTITIONS;
     let next_check = || if is_large { deadline.min(Instant::now() + MEMORY_CHECK) } else { deadline };
     let mut check_at = next_check();
     loop {
@@ -90,7 +92,8 @@ fn has_changed(log: &Arc<dyn Log>, slot: &Slot<'_>) -> bool {
 /// Adds the size of the records that follow the dropped ones. After `None`, an ordinary read must find out what is wrong.
 async fn count_new_records(reader: &Reader<'_>, slot: &mut Slot<'_>) -> Option<()> {
     let log = slot.log.as_ref().ok()?;
-    let (seen, bounds) = (slot.result.bounds?, log.bounds());
+    let seen = slot.result.bounds?;
+    let bounds = log.bounds();
     let request = ReadRequest {
         offset: reader.isolation.end(seen),
         end: reader.isolation.end(bounds),
@@ -106,7 +109,8 @@ async fn count_new_records(reader: &Reader<'_>, slot: &mut Slot<'_>) -> Option<(
 
 /// Whether to respond now: there is enough data, waiting would bring no more, or there is an error to report.
 fn is_enough(reader: &Reader<'_>, slots: &[Slot<'_>]) -> bool {
-    let (mut bytes, mut may_wait) = (0, false);
+    let mut bytes = 0;
+    let mut may_wait = false;
     for slot in slots.iter().filter(|slot| !is_unknown(slot)) {
         if slot.result.more || slot.result.summary().exception {
             return true;

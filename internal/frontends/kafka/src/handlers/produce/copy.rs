@@ -29,7 +29,8 @@ pub(super) fn handle(context: &Context, call: Call, request: &ProduceRequest) ->
     }
     let topics = context.broker().topics();
     let producing = Producing { call, acks: request.acks, lock: Ok(None), to_name: 0, unread: None };
-    let (mut pending, mut batches_left) = (Vec::new(), BATCHES_MAX);
+    let mut pending = Vec::new();
+    let mut batches_left = BATCHES_MAX;
     for data in &request.topic_data {
         // Copies ignore the topic's limits, so the client must be one that could change them.
         let topic = find(context, &topics, call, data).and_then(|topic| {
@@ -46,7 +47,8 @@ pub(super) fn handle(context: &Context, call: Call, request: &ProduceRequest) ->
             tickets,
         ));
     }
-    let (context, acks) = (context.clone(), request.acks);
+    let context = context.clone();
+    let acks = request.acks;
     Ok(Reply::Detached(Box::pin(async move {
         let mut started = Vec::new();
         for (mut topic, partitions) in pending {
@@ -80,7 +82,8 @@ fn append(
 
 fn split(batches: Batches, batches_left: &mut usize) -> Result<Vec<RecordBatch>, Refusal> {
     let invalid = |why: String| Refusal::new(ErrorCode::INVALID_RECORD, why);
-    let (mut all, mut offsets) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut offsets = 0;
     for batch in batches {
         let batch = batch.map_err(|error| refusal(&WriteError::Batch(error)))?;
         *batches_left = batches_left

@@ -36,8 +36,8 @@ impl Parts {
             Some(sender) => transaction::lock(context, call, &part, sender).await?,
             None => Ok(None),
         };
-        let (mut producing, mut started) =
-            (Producing { call, acks: part.acks, lock, to_name, unread: skipped }, Vec::new());
+        let mut producing = Producing { call, acks: part.acks, lock, to_name, unread: skipped };
+        let mut started = Vec::new();
         start_rest(context, &mut producing, &mut started, Vec::new(), part.topic_data.into_iter()).await?;
         self.to_name = producing.to_name;
         let mut started = started.into_iter();

@@ -109,7 +109,8 @@ pub(super) async fn begin(
     let mut begun = BTreeMap::new();
     for (key, Answers { batches, notes }) in answers {
         let apply = async {
-            let (topic, mut acknowledgements) = (context.shared_topic(key)?, read(&batches, is_renewal)?);
+            let topic = context.shared_topic(key)?;
+            let mut acknowledgements = read(&batches, is_renewal)?;
             if !settings.may_renew && acknowledgements.iter().any(|it| it.outcome == Outcome::Renew) {
                 return Err(refusal(
                     ErrorCode::INVALID_RECORD_STATE,
@@ -144,7 +145,8 @@ impl Begun {
 
 fn read(batches: &[Batch<'_>], is_renewal: bool) -> Result<Vec<Acknowledgement>, Refusal> {
     let invalid = |why| refusal(ErrorCode::INVALID_REQUEST, why);
-    let (mut all, mut next) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut next = 0;
     for &(first, last, types) in batches {
         if first < next || last < first || last == i64::MAX {
             return Err(invalid("the offsets of acknowledgements must ascend"));

@@ -93,10 +93,8 @@ async fn respond(
         let each = each.map(|it| (it.first_offset, it.last_offset, &it.acknowledge_types[..]));
         batches.entry(key).or_default().add(each, &partition.unknown_tagged_fields);
     }
-    let (epoch, limits) = (
-        request.share_session_epoch,
-        [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records],
-    );
+    let epoch = request.share_session_epoch;
+    let limits = [request.max_wait_ms, request.min_bytes, request.max_bytes, request.max_records];
     if epoch == OPENS && !batches.is_empty() {
         return Err(refusal(
             ErrorCode::INVALID_REQUEST,
@@ -129,7 +127,8 @@ async fn respond(
         } else {
             pace.and_then(|it| it.wait_max(context.broker().clock().monotonic())).unwrap_or(WAIT_MAX)
         };
-        let (deadline, wanted) = (Instant::now() + wait(request).min(wait_max), session.wanted());
+        let deadline = Instant::now() + wait(request).min(wait_max);
+        let wanted = session.wanted();
         // With a long backlog, the cost of a fetch does not grow with the number of partitions.
         if wanted.len() > 1 && session.needs_only(wanted[0], request.max_records.into()) {
             fetch(context, &session, request, &wanted[..1], pace, Instant::now(), &mut results).await;
@@ -149,8 +148,8 @@ async fn respond(
     }
     let topic =
         |(topic_id, partitions)| ShareFetchableTopicResponse { topic_id, partitions, ..Default::default() };
-    let (responses, lock) =
-        (by_topic(results.partitions).map(topic).collect(), settings.rules.lock.as_millis() as i32);
+    let responses = by_topic(results.partitions).map(topic).collect();
+    let lock = settings.rules.lock.as_millis() as i32;
     Ok((
         ShareFetchResponse { acquisition_lock_timeout_ms: lock, responses, ..Default::default() },
         results.records,
@@ -182,7 +181,9 @@ async fn fetch(
     let mut closed = Vec::from_iter(
         wanted.iter().filter_map(|key| find(*key).map_err(|error| results.refuse(*key, error)).ok()),
     );
-    let (mut queues, mut watch, mut stopping) = (Vec::new(), None, context.stopping.clone());
+    let mut queues = Vec::new();
+    let mut watch = None;
+    let mut stopping = context.stopping.clone();
     // The logs that have ended the last wait. If it is empty, any queue may have records.
     let mut advanced = Vec::<LogId>::new();
     // Usually all queues are open, and need no futures.
@@ -274,8 +275,10 @@ async fn take(
     results: &mut Results,
 ) {
     asked.records = asked.records.min(allowance.jobs);
-    let (surplus_max, has_read_enough) = (allowance.jobs - asked.records, read_limit(context, 1));
-    let (begun, at_once) = (Instant::now(), context.broker().capabilities().reads_at_once);
+    let surplus_max = allowance.jobs - asked.records;
+    let has_read_enough = read_limit(context, 1);
+    let begun = Instant::now();
+    let at_once = context.broker().capabilities().reads_at_once;
     for (at, (key, queue)) in queues.iter().enumerate() {
         let wanted = asked.records;
         if wanted <= 0
@@ -352,6 +355,7 @@ impl Results {
             ..Default::default()
         });
         let partition = self.of(key);
-        (partition.records, partition.acquired_records) = (records, acquired.collect());
+        partition.records = records;
+        partition.acquired_records = acquired.collect();
     }
 }

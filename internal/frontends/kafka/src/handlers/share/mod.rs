@@ -42,7 +42,8 @@ impl Context {
         member: Option<&str>,
         epoch: i32,
     ) -> Result<Arc<ShareSession>, Refusal> {
-        let (group, member) = (group.unwrap_or_default(), member.unwrap_or_default());
+        let group = group.unwrap_or_default();
+        let member = member.unwrap_or_default();
         self.check_for_share(Operation::Read, ResourceKind::Group, group)?;
         if group.is_empty() || member.is_empty() {
             return Err(refusal(

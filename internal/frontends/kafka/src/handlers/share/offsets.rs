@@ -40,7 +40,8 @@ pub(crate) async fn describe(
     _: Call,
     request: DescribeShareGroupOffsetsRequest,
 ) -> DescribeShareGroupOffsetsResponse {
-    let (mut groups, mut seen) = (Vec::new(), HashSet::new());
+    let mut groups = Vec::new();
+    let mut seen = HashSet::new();
     for asked in request.groups.iter().filter(|it| seen.insert(&it.group_id)) {
         let described = match describe_topics(&context, asked).await {
             Ok(topics) => DescribedGroup { topics, ..Default::default() },
@@ -153,8 +154,8 @@ pub(crate) async fn alter(
                     ..Default::default()
                 }
             });
-            let (partitions, topic_id) =
-                (partitions.collect(), topic.map(|it| it.id.0.into()).unwrap_or_default());
+            let partitions = partitions.collect();
+            let topic_id = topic.map(|it| it.id.0.into()).unwrap_or_default();
             alter::AlterShareGroupOffsetsResponseTopic {
                 topic_name: asked.topic_name.clone(),
                 topic_id,
@@ -214,8 +215,8 @@ pub(crate) async fn delete(
                 known.get(&topic.id).copied().ok_or_else(unread)
             });
             ids.extend(id.iter().copied());
-            let (topic_name, topic_id) =
-                (asked.topic_name.clone(), id.as_ref().map(|it| it.0.into()).unwrap_or_default());
+            let topic_name = asked.topic_name.clone();
+            let topic_id = id.as_ref().map(|it| it.0.into()).unwrap_or_default();
             let (error_code, error_message) = id.err().unwrap_or_default();
             DeleteShareGroupOffsetsResponseTopic {
                 topic_name,

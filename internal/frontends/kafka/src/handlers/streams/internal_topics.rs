@@ -19,7 +19,8 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 /// Returns the text of the status for the member.
 pub(super) async fn create(context: &Context, missing: &InternalTopics) -> String {
-    let (mut request, mut partitions) = (CreateTopicsRequest::default(), 0);
+    let mut request = CreateTopicsRequest::default();
+    let mut partitions = 0;
     for (name, topic) in missing {
         let count = topic.partitions.unwrap_or_default();
         partitions += u64::from(count);

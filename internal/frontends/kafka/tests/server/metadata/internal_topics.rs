@@ -103,8 +103,8 @@ fn internal_topics_are_listed_and_read_only_and_empty_without_groups() {
             let topic = find(&mut client, name);
             assert_eq!(end(&mut client, name), 0);
             // A tombstone takes a reader to an end above 0.
-            let (has_tombstone, (error, bytes)) =
-                (offset_at(&mut client, name, -1) > 0, fetch(&mut client, &topic));
+            let has_tombstone = offset_at(&mut client, name, -1) > 0;
+            let (error, bytes) = fetch(&mut client, &topic);
             assert_eq!((error, bytes > 0), (ErrorCode::NONE, has_tombstone));
             assert_eq!(has_tombstone, life == 1 && name == NAMES[0]);
             let request =

@@ -100,7 +100,8 @@ fn delete_group(client: &mut TestClient, group: &str) {
 #[test]
 fn a_reader_learns_all_offsets_and_then_only_the_changes() {
     let broker = broker();
-    let (mut client, mut reader) = (broker.client(), Reader::default());
+    let mut client = broker.client();
+    let mut reader = Reader::default();
     let orders = create(&mut client, "orders", 600);
     commit(
         &mut client,
@@ -136,12 +137,14 @@ fn a_reader_learns_all_offsets_and_then_only_the_changes() {
 #[test]
 fn groups_of_both_protocols_show_their_members() {
     let broker = broker();
-    let (mut client, mut reader) = (broker.client(), Reader::default());
+    let mut client = broker.client();
+    let mut reader = Reader::default();
     create(&mut client, "orders", 2);
     let member = alone(&mut client, "old");
     enter(&mut client, "new", "m", &["orders"]);
     reader.until(&mut client, |it| it.values.len() == 2);
-    let (generation, id) = (member.generation.to_be_bytes(), text(&member.id));
+    let generation = member.generation.to_be_bytes();
+    let id = text(&member.id);
     let head = [&[0, 1][..], &text("consumer"), &generation, &text("range"), &id, &[0, 0, 0, 1], &id];
     assert!(reader.group("old").starts_with(&head.concat()));
     assert!(reader.group("old").ends_with(&[&subscription(&["orders"])[..], b"\0\0\0\x03all"].concat()));
@@ -151,7 +154,8 @@ fn groups_of_both_protocols_show_their_members() {
 
 #[test]
 fn a_position_stays_valid_across_restarts() {
-    let (dir, mut reader) = (tempfile::tempdir().unwrap(), Reader::default());
+    let dir = tempfile::tempdir().unwrap();
+    let mut reader = Reader::default();
     let orders = create(&mut TestBroker::in_directory(dir.path(), &[]).client(), "orders", 2);
     for start in 0..2 {
         let broker = TestBroker::in_directory(dir.path(), &[]);
@@ -166,7 +170,8 @@ fn a_position_stays_valid_across_restarts() {
 #[test]
 fn asking_for_the_end_builds_nothing_and_a_reader_up_to_that_end_learns_all_offsets() {
     let broker = broker();
-    let (mut client, mut reader) = (broker.client(), Reader::default());
+    let mut client = broker.client();
+    let mut reader = Reader::default();
     let orders = create(&mut client, "orders", 600);
     for group in ["a", "b"] {
         commit(&mut client, 9, &committing(9, group, &orders, (0..600).map(|it| offset(it, 7)).collect()));
@@ -189,7 +194,8 @@ fn asking_for_the_end_builds_nothing_and_a_reader_up_to_that_end_learns_all_offs
 #[test]
 fn the_memory_budget_does_not_limit_the_records() {
     let broker = broker_with(&["memory.budget=33554432"]);
-    let (mut client, mut reader) = (broker.client(), Reader::default());
+    let mut client = broker.client();
+    let mut reader = Reader::default();
     let orders = create(&mut client, "orders", 600);
     let large = |index| OffsetCommitRequestPartition {
         committed_metadata: Some("m".repeat(4000).into()),

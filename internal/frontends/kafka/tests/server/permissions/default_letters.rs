@@ -75,8 +75,8 @@ fn a_reader_needs_the_topic_and_each_source() {
     let mut member =
         Member::join_group(client(&sessions.broker, "alice"), "spy", "m", &sessions.existing("dlq.q"));
     assert_eq!(member.send(&[], 1, 0).error_code, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
-    let (security, alice) =
-        (sessions.broker.broker().security(), Client { principal: "User:alice", host: "::1" });
+    let security = sessions.broker.broker().security();
+    let alice = Client { principal: "User:alice", host: "::1" };
     assert_eq!(security.explain(alice, Read, TOPIC, "dlq.q").unwrap().1, "b");
 }
 
@@ -86,7 +86,8 @@ fn a_permission_for_an_mqtt_name_does_not_replace_that_for_the_source() {
     sessions.fail_in("a", 0);
     for (source, may) in [("other", false), ("a", true)] {
         sessions.grant(&[(Read, TOPIC, "mqtt:letters"), (Read, TOPIC, source)]);
-        let (alice, names) = (Client { principal: "User:alice", host: "::1" }, ["dlq.q", "mqtt:letters"]);
+        let alice = Client { principal: "User:alice", host: "::1" };
+        let names = ["dlq.q", "mqtt:letters"];
         let security = sessions.broker.broker().security();
         assert_eq!(security.allows_by_any_name(alice, Read, TOPIC, &names.map(String::from)), may);
     }

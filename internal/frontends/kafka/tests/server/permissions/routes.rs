@@ -145,10 +145,8 @@ fn routes_without_an_owner_are_named_until_a_user_sets_them_again() {
     create(&mut sessions.admin, "later", 1);
     let change =
         |name: &str, value: &str| SettingChanges::Some(vec![(name.into(), SettingChange::Set(value.into()))]);
-    let (controller, runtime) = (
-        sessions.broker.broker().controller(),
-        tokio::runtime::Builder::new_current_thread().enable_all().build(),
-    );
+    let controller = sessions.broker.broker().controller();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.unwrap().block_on(async {
         controller.alter_topic("later", change("schedule.target", "now"), false).await.unwrap();
         controller.alter_group("q", change(LETTERS, "dlq.a"), false).await.unwrap();

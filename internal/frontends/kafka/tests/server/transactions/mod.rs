@@ -83,7 +83,8 @@ fn commit(client: &mut TestClient, version: i16, request: &TxnOffsetCommitReques
 #[test]
 fn consumers_stop_at_open_transactions_and_learn_of_aborted_ones() {
     let (broker, ref mut client, ref topic, _) = usual();
-    let (aborted, open) = (Producer::start(client, "a"), Producer::start(client, "b"));
+    let aborted = Producer::start(client, "a");
+    let open = Producer::start(client, "b");
     assert_eq!(aborted.send(client, 12, topic, 0, 0), Ok(0));
     let mut consumer = broker.client();
     let waiting = consumer.send(12, &FetchRequest { max_wait_ms: 600_000, ..fetching(12, topic, 0) });
@@ -175,7 +176,8 @@ fn a_new_instance_aborts_and_fences_the_old_one() {
 #[test]
 fn offsets_appear_with_their_transaction_and_only_then() {
     let (_broker, ref mut client, ref topic, _) = usual();
-    let (it, member) = (Producer::start(client, "a"), members::alone(client, "g"));
+    let it = Producer::start(client, "a");
+    let member = members::alone(client, "g");
     let fetch = |client: &mut TestClient, require_stable| {
         let topics = Some(vec![OffsetFetchRequestTopic {
             name: "t".into(),
@@ -189,7 +191,8 @@ fn offsets_appear_with_their_transaction_and_only_then() {
         (answer.topics[0].partitions[0].committed_offset, answer.topics[0].partitions[0].error_code)
     };
     for (version, commits) in (0..=5).flat_map(|version| [(version, false), (version, true)]) {
-        let (request, before) = (it.committing("g", "t", version.into()), i64::from(version) - 1);
+        let request = it.committing("g", "t", version.into());
+        let before = i64::from(version) - 1;
         if version < 5 {
             assert_eq!(
                 commit(client, version, &request),
@@ -309,7 +312,8 @@ fn a_transaction_with_too_many_partitions_can_abort() {
     let (_broker, ref mut client, _, _) = start(MemoryOptions::default(), &["memory.budget=32MiB"]);
     // Half of a sixteenth of the budget, at 320 bytes each.
     let most = 3276;
-    let (topic, it) = (&create(client, "wide", most + 1), Producer::start(client, "a"));
+    let topic = &create(client, "wide", most + 1);
+    let it = Producer::start(client, "a");
     assert!(it.add(client, 3, topic, &Vec::from_iter(0..most)).iter().all(|code| code.is_none()));
     for version in 0..=5 {
         let refused = if version < 5 { Code::POLICY_VIOLATION } else { Code::TRANSACTION_ABORTABLE };
@@ -324,7 +328,8 @@ fn a_transaction_with_too_many_partitions_can_abort() {
 #[test]
 fn old_consumers_wait_behind_a_marker() {
     let (broker, ref mut client, ref topic, _) = usual();
-    let (mut it, mut consumer) = (Producer::start(client, "a"), broker.client());
+    let mut it = Producer::start(client, "a");
+    let mut consumer = broker.client();
     for version in 0..=3 {
         let offset = it.send(client, 12, topic, 0, 0).unwrap();
         it = it.end(client, 5, true).unwrap();
@@ -350,7 +355,8 @@ fn old_consumers_wait_behind_a_marker() {
 fn a_full_disk_delays_a_decision_or_its_markers() {
     let (broker, ref mut client, ref topic, _) =
         start(MemoryOptions { commits: Commits::Manual, ..MemoryOptions::default() }, &[]);
-    let (it, storage) = (Producer::start(client, "a"), broker.memory_storage());
+    let it = Producer::start(client, "a");
+    let storage = broker.memory_storage();
     it.add(client, 3, topic, &[0]);
     storage.groups().fail_changes(Some(StateStoreError::DiskFull));
     assert_eq!(it.end(client, 3, true), Err(Code::COORDINATOR_LOAD_IN_PROGRESS));
@@ -410,7 +416,8 @@ fn idle_ids_leave_memory_and_open_transactions_are_limited() {
 #[test]
 fn transactions_that_have_used_up_their_memory_can_end_one_by_one() {
     let (_broker, ref mut client, ..) = start(MemoryOptions::default(), &["memory.budget=32MiB"]);
-    let (topic, partitions) = (crate::support::create(client, "wide", 1000), Vec::from_iter(0..1000));
+    let topic = crate::support::create(client, "wide", 1000);
+    let partitions = Vec::from_iter(0..1000);
     let mut open =
         Vec::from_iter((0..16).map(|number| (Producer::start(client, format!("{number}").leak()), 0)));
     let mut refusals = 0;
@@ -419,7 +426,8 @@ fn transactions_that_have_used_up_their_memory_can_end_one_by_one() {
         for (producer, added) in &mut open {
             let is_added = producer.add(client, 3, &topic, &partitions[*added..][..250])[0] == Code::NONE;
             *added += if is_added { 250 } else { 0 };
-            (has_progress, refusals) = (has_progress || is_added, refusals + usize::from(!is_added));
+            has_progress = has_progress || is_added;
+            refusals += usize::from(!is_added);
         }
         assert!(has_progress, "{} transactions wait for each other", open.len());
         open.retain(|(producer, added)| *added < 1000 || producer.end(client, 3, true).is_err());
@@ -469,9 +477,10 @@ fn operators_list_and_describe() {
 fn operators_end_hanging_transactions_and_cannot_tear_others() {
     for version in 0..=2 {
         let (broker, ref mut client, ref topic, _) = usual();
-        let (live, foreign) = (Producer::start(client, "a"), Producer { name: "", id: 5000, epoch: 3 });
-        let (bytes, log) =
-            (foreign.batch(0), broker.broker().topics().named("t").unwrap().partitions[0].clone());
+        let live = Producer::start(client, "a");
+        let foreign = Producer { name: "", id: 5000, epoch: 3 };
+        let bytes = foreign.batch(0);
+        let log = broker.broker().topics().named("t").unwrap().partitions[0].clone();
         drop(broker.storage().appender().0.append(
             log.clone(),
             Produced {
@@ -507,13 +516,15 @@ fn operators_end_hanging_transactions_and_cannot_tear_others() {
 
 #[test]
 fn only_an_unused_id_gets_epoch_0_after_a_restart() {
-    let (dir, clock) = (tempfile::tempdir().unwrap(), Arc::new(ManualClock::at(CREATED)));
+    let dir = tempfile::tempdir().unwrap();
+    let clock = Arc::new(ManualClock::at(CREATED));
     let setup = Setup { clock: clock.clone(), ..Setup::default() };
     let before = Producer::start(&mut TestBroker::in_directory_with(dir.path(), &setup).client(), "idle");
     clock.advance(Duration::from_secs(60));
     let broker = TestBroker::in_directory_with(dir.path(), &setup);
     let client = &mut broker.client();
-    let (idle, unused) = (Producer::start(client, "idle"), Producer::start(client, "unused"));
+    let idle = Producer::start(client, "idle");
+    let unused = Producer::start(client, "unused");
     assert_ne!(idle.id, before.id);
     assert_eq!((before.epoch, idle.epoch, unused.epoch), (0, 1, 0));
     let topic = &create(client, "t", 1);
@@ -525,12 +536,13 @@ fn only_an_unused_id_gets_epoch_0_after_a_restart() {
 
 #[test]
 fn a_start_reports_a_hanging_transaction_until_it_is_aborted() {
-    let (dir, foreign) = (tempfile::tempdir().unwrap(), Producer { name: "", id: 5000, epoch: 3 });
+    let dir = tempfile::tempdir().unwrap();
+    let foreign = Producer { name: "", id: 5000, epoch: 3 };
     {
         let broker = TestBroker::in_directory(dir.path(), &[]);
         create(&mut broker.client(), "t", 1);
-        let (bytes, log) =
-            (foreign.batch(0), broker.broker().topics().named("t").unwrap().partitions[0].clone());
+        let bytes = foreign.batch(0);
+        let log = broker.broker().topics().named("t").unwrap().partitions[0].clone();
         let batch = Produced {
             header: BatchHeader::parse(&bytes).unwrap(),
             bytes,

@@ -36,7 +36,8 @@ fn a_resumed_session_repeats_each_unfinished_step_in_order_with_its_id() {
     let broker = start(&setup(&[]));
     for version in VERSIONS {
         let id = version.to_string();
-        let (mut client, mut publisher) = (persistent(&broker, version, &id), connect(&broker, "p"));
+        let mut client = persistent(&broker, version, &id);
+        let mut publisher = connect(&broker, "p");
         client.subscribe("a", 2);
         let sent = [2, 2, 1, 1, 2, 1].map(|qos| {
             publisher.publish(&Message::new("a", "x", qos));
@@ -106,7 +107,8 @@ fn a_packet_id_is_free_after_its_handshake_or_a_refusal() {
 #[test]
 fn expiry_does_not_end_a_handshake_of_qos_2() {
     let (broker, clock) = start_with_clock(&[]);
-    let (mut client, mut publisher) = (persistent(&broker, 5, "s"), connect(&broker, "p"));
+    let mut client = persistent(&broker, 5, "s");
+    let mut publisher = connect(&broker, "p");
     client.subscribe("a", 2);
     publisher.send_message(&Message { properties: property(2, 10), ..Message::new("a", "x", 2) });
     assert_eq!(publisher.receive(), Got::Ack(PUBREC, 1, 0));
@@ -159,7 +161,8 @@ fn a_shared_message_of_qos_2_ends_with_the_session_that_it_was_sent_to() {
 #[test]
 fn a_full_window_holds_back_only_messages() {
     let broker = start(&setup(&[]));
-    let (mut client, mut publisher) = (narrow(&broker, "s"), connect(&broker, "p"));
+    let mut client = narrow(&broker, "s");
+    let mut publisher = connect(&broker, "p");
     client.subscribe("a", 2);
     ["one", "two"].into_iter().for_each(|payload| publisher.publish(&Message::new("a", payload, 2)));
     settle(&broker);
@@ -207,7 +210,8 @@ fn a_repeated_shared_message_keeps_its_identifier() {
 #[test]
 fn a_release_does_not_wait_behind_a_message_that_has_no_space() {
     let broker = start(&setup(&[]));
-    let (mut client, mut publisher) = (persistent(&broker, 5, "s"), connect(&broker, "p"));
+    let mut client = persistent(&broker, 5, "s");
+    let mut publisher = connect(&broker, "p");
     client.subscribe("a", 2);
     let ids = [1, 1, 2].map(|qos| {
         publisher.publish(&Message::new("a", "x", qos));

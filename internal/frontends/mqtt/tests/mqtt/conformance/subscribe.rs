@@ -110,7 +110,8 @@ fn only_the_same_text_ends_a_subscription() {
 fn deliveries_that_have_begun_outlive_their_subscription() {
     let broker = start(&setup(&[]));
     for (version, filter) in [(4, "a"), (5, "a"), (5, "$share/g/a")] {
-        let (mut client, mut publisher) = (persistent(&broker, version, "s"), connect(&broker, "p"));
+        let mut client = persistent(&broker, version, "s");
+        let mut publisher = connect(&broker, "p");
         client.subscribe(filter, 2);
         let sent = [1, 2].map(|qos| {
             publisher.publish(&Message::new("a", "x", qos));

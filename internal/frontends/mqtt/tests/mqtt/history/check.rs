@@ -94,7 +94,9 @@ pub fn notices_planted_anomalies(correct: &History) {
 fn check_numbers(device: &Device, numbers: &[u32], may_repeat: bool) -> Vec<(Anomaly, u32)> {
     // Messages with the same key keep their order. The route of machines gives each device one key.
     let keys = if device.name.starts_with("plants/") { 1 } else { TOPICS };
-    let (mut found, mut seen, mut last) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
+    let mut found = Vec::new();
+    let mut seen = BTreeSet::new();
+    let mut last = BTreeMap::new();
     for &number in numbers {
         if !seen.insert(number) {
             found.extend((!may_repeat).then_some((Anomaly::Doubled, number)));

@@ -65,7 +65,9 @@ pub fn subscribe(broker: &TestBroker) -> [Device; 3] {
     ];
     devices.map(|(version, name, filter, qos, large_every)| {
         let mut device = Device::new(version, filter, qos);
-        (device.name, device.retains, device.large_every) = (name, true, large_every);
+        device.name = name;
+        device.retains = true;
+        device.large_every = large_every;
         assert_eq!(device.run(broker.mqtt_address(), 8, |_| true), Ok(true));
         device
     })

@@ -26,11 +26,13 @@ pub fn inject(run: &Run, site: &mut Site, round: usize, history: &mut History) {
     let at =
         if round == 0 || run.below(4) > 0 { site.active_index() } else { run.below(BROKERS as u64) as usize };
     pause(run.below(500));
-    let (mut witness, mark) = (connect(&site.members[at]), format!("marks/{round}"));
+    let mut witness = connect(&site.members[at]);
+    let mark = format!("marks/{round}");
     if witness.as_mut().is_some_and(|it| is_acknowledged(it, &Message::retained(&mark, "0", 1), || {})) {
         history.marks.push(mark);
     }
-    let (host, outage_ms) = (site.members[at].host.clone(), run.pick(&[300, 3000, 7000]));
+    let host = site.members[at].host.clone();
+    let outage_ms = run.pick(&[300, 3000, 7000]);
     let fault = run.pick(&[Stop, Kill, Kill, Freeze, NoDatabase, NoBucket, NoBucketForAll, Failover]);
     println!("{fault:?} of broker {}", site.members[at].broker.broker().settings().node_id);
     let set: fn(&SimHost, bool) = match fault {

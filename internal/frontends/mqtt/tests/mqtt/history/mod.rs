@@ -63,7 +63,8 @@ impl Drop for Ending<'_> {
 
 fn play(seed: u64, flaw: Option<Flaw>) -> History {
     let run = &Run { random: SeededRandom::new(seed), addresses: Mutex::default(), is_ending: false.into() };
-    let (mut site, mut history) = (Site::start(&[]), History::default());
+    let mut site = Site::start(&[]);
+    let mut history = History::default();
     site.cluster = if seed % 5 == 3 { SimCluster::new(seed).without_bucket() } else { SimCluster::new(seed) };
     site.config.checkpoint_interval = Duration::from_millis(run.pick(&[200, 2000, 60_000]));
     (0..BROKERS).for_each(|_| site.join(Kind::Mqtt));

@@ -25,8 +25,10 @@ enum Evaluated<'a> {
 
 impl Comparison<'_> {
     pub(super) fn hazards(&mut self, read: Id, written: Id, types: Types) -> Compared {
-        let (ours, theirs) = (&self.reader.graph.nodes[read], &self.writer.graph.nodes[written]);
-        let (age, mut found) = (self.reader.age, Found::new());
+        let ours = &self.reader.graph.nodes[read];
+        let theirs = &self.writer.graph.nodes[written];
+        let age = self.reader.age;
+        let mut found = Found::new();
         let defaulted = ours.required.difference(&theirs.required).filter(|name| {
             types & OBJECT != 0
                 && ours.properties.get(*name).is_some_and(|&it| self.reader.graph.nodes[it].has_default)
@@ -69,8 +71,8 @@ impl Comparison<'_> {
     ) -> Result<Option<[usize; 2]>, TooCostly> {
         // No value of the writer matches two alternatives that lie within different alternatives of its own `oneOf`.
         let theirs = written.choices.iter().find(|it| it.is_exclusive);
-        let (mut unused, mut changed) =
-            (Vec::from_iter(theirs.iter().flat_map(|it| it.branches.iter().rev().copied())), Vec::new());
+        let mut unused = Vec::from_iter(theirs.iter().flat_map(|it| it.branches.iter().rev().copied()));
+        let mut changed = Vec::new();
         'ours: for (index, &ours) in choice.branches.iter().enumerate() {
             for at in (0..unused.len()).rev() {
                 if self.is_narrower(ours, unused[at])? {
@@ -93,9 +95,11 @@ impl Comparison<'_> {
 
     /// The properties and items that a subschema of the writer evaluates, but perhaps none of the reader.
     fn no_longer_evaluated(&mut self, read: Id, written: Id, types: Types) -> Compared {
-        let (reader, writer, mut found) = (self.reader, self.writer, Found::new());
-        let (certain, ours) =
-            (reader.in_place(read, false, self.steps)?, reader.in_place(read, true, self.steps)?);
+        let reader = self.reader;
+        let writer = self.writer;
+        let mut found = Found::new();
+        let certain = reader.in_place(read, false, self.steps)?;
+        let ours = reader.in_place(read, true, self.steps)?;
         // The main comparison covers the keywords of `written` itself.
         for (position, &theirs) in writer.in_place(written, true, self.steps)?.iter().enumerate().skip(1) {
             'keywords: for evaluated in writer.evaluated(theirs, types) {
@@ -129,7 +133,9 @@ impl Comparison<'_> {
 impl<'a> Side<'a> {
     /// A node, and then the subschemas that apply to the same value: always, or also under a condition.
     fn in_place(self, root: Id, takes_conditional: bool, steps: &mut Steps) -> Result<Vec<Id>, TooCostly> {
-        let (mut all, mut seen, mut pending) = (Vec::new(), HashSet::new(), vec![root]);
+        let mut all = Vec::new();
+        let mut seen = HashSet::new();
+        let mut pending = vec![root];
         while let Some(id) = pending.pop() {
             steps.take(1)?;
             if seen.insert(id) {
@@ -148,7 +154,8 @@ impl<'a> Side<'a> {
     }
 
     fn evaluated(self, id: Id, types: Types) -> Vec<Evaluated<'a>> {
-        let (node, mut all) = (&self.graph.nodes[id], Vec::new());
+        let node = &self.graph.nodes[id];
+        let mut all = Vec::new();
         let allows = |id: Option<Id>| id.is_some_and(|it| it != NOTHING);
         if types & OBJECT != 0 {
             all.extend(

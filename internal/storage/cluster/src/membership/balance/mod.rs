@@ -41,16 +41,20 @@ pub(super) async fn run(
 
 /// Stores the traffic of the shards that this broker has served for a whole interval.
 async fn report(state: &State, options: &Options, meta: &dyn Meta) -> Result<Infallible, Lost> {
-    let (mut before, mut began, mut stored) = (counted_bytes(state), Instant::now(), Bytes::new());
+    let mut before = counted_bytes(state);
+    let mut began = Instant::now();
+    let mut stored = Bytes::new();
     loop {
         sleep(options.balance_interval).await;
-        let (now, seconds) = (counted_bytes(state), began.elapsed().as_secs_f64());
+        let now = counted_bytes(state);
+        let seconds = began.elapsed().as_secs_f64();
         let rates = (0..).zip(before.into_iter().zip(&now)).filter_map(|(shard, (before, now))| {
             let ((old_epoch, old), (epoch, new)) = before.zip(*now)?;
             (epoch == old_epoch && new > old).then(|| (shard, ((new - old) as f64 / seconds) as u32))
         });
         let report = encode_traffic(&Vec::from_iter(rates));
-        (before, began) = (now, Instant::now());
+        before = now;
+        began = Instant::now();
         if report != stored {
             meta.report_traffic(report.clone()).await?;
             stored = report;
@@ -72,9 +76,15 @@ fn counted_bytes(state: &State) -> Vec<Option<(LeaderEpoch, u64)>> {
 
 /// Plans while this broker has the lowest node id. Two planners do no harm: a plan replaces only the one that it was made from.
 async fn plan(options: &Options, incarnation: &Incarnation) -> Result<Infallible, Lost> {
-    let (meta, interval, me) = (&*incarnation.meta, options.balance_interval, options.node.id);
-    let (mut rosters, mut due) = (incarnation.roster.subscribe(), Instant::now() + interval);
-    let (mut planner, mut noted, mut owners, mut settled_checks) = (Planner::default(), None, Vec::new(), 0);
+    let meta = &*incarnation.meta;
+    let interval = options.balance_interval;
+    let me = options.node.id;
+    let mut rosters = incarnation.roster.subscribe();
+    let mut due = Instant::now() + interval;
+    let mut planner = Planner::default();
+    let mut noted = None;
+    let mut owners = Vec::new();
+    let mut settled_checks = 0;
     loop {
         let _ = timeout_at(due, rosters.changed()).await;
         let roster = rosters.borrow_and_update().clone();
@@ -84,7 +94,9 @@ async fn plan(options: &Options, incarnation: &Incarnation) -> Result<Infallible
             if !all_follow_plans(&roster) && !roster.plan.bytes.is_empty() {
                 meta.store_plan(roster.plan.version, Bytes::new()).await?;
             }
-            (planner, noted, due) = (Planner::default(), None, Instant::now() + interval);
+            planner = Planner::default();
+            noted = None;
+            due = Instant::now() + interval;
             continue;
         }
         let seen = Some((roster.plan.version, targets.nodes.clone()));

@@ -55,8 +55,9 @@ impl Planner {
     /// Notes the brokers. Returns whether one of them waits for a place in the plan.
     pub(super) fn note_brokers(&mut self, targets: &Targets) -> bool {
         if self.nodes != targets.nodes {
-            (self.nodes, self.stable_checks, self.uneven) =
-                (targets.nodes.clone(), 0, MeanTraffic::default());
+            self.nodes = targets.nodes.clone();
+            self.stable_checks = 0;
+            self.uneven = MeanTraffic::default();
         }
         Plan::decode(&targets.plan).is_ok_and(|plan| self.nodes.iter().any(|it| !plan.nodes.contains(it)))
     }
@@ -95,7 +96,8 @@ impl Planner {
             let lower = (patience / PATIENCE_FACTOR).max(PATIENCE_MIN);
             self.calm_samples = if self.uneven.samples < lower.into() { self.calm_samples + 1 } else { 0 };
             if self.calm_samples >= CALM_SAMPLES {
-                (patience, self.calm_samples) = (lower, 0);
+                patience = lower;
+                self.calm_samples = 0;
             }
         }
         if self.uneven.samples >= patience.into() {
@@ -157,10 +159,10 @@ mod tests {
 
     /// The checks at which twelve partitions on three brokers move. `factor` gets the check and a partition's first owner.
     fn moves(checks: u32, factor: impl Fn(u32, i32) -> u32) -> Vec<u32> {
-        let (mut targets, random) =
-            (Targets { nodes: vec![1, 2, 3], ..Targets::default() }, SeededRandom::new(1));
-        let (mut planner, partitions) =
-            (Planner::default(), Vec::from_iter((0..SHARDS).map(|it| u32::from(it < 12))));
+        let mut targets = Targets { nodes: vec![1, 2, 3], ..Targets::default() };
+        let random = SeededRandom::new(1);
+        let mut planner = Planner::default();
+        let partitions = Vec::from_iter((0..SHARDS).map(|it| u32::from(it < 12)));
         targets.plan = planner.scale(&targets, &partitions).encode();
         let first = targets.owners();
         let has_moves = |check: &u32| {
@@ -169,7 +171,8 @@ mod tests {
             sample.resize(SHARDS, 0);
             let Some(plan) = planner.check(&targets, &partitions, Some(&sample)) else { return false };
             // The planner dies after each plan.
-            (targets.plan, planner) = (plan.encode(), Planner::default());
+            targets.plan = plan.encode();
+            planner = Planner::default();
             true
         };
         (0..checks).filter(has_moves).collect()

@@ -53,7 +53,8 @@ pub(super) async fn rebuild(checker: &Checker<'_>, log: &DamagedLog) -> Result<R
     blind.dedup();
     let mut lists = BTreeMap::new();
     let (Some(first), Some(last)) = (blind.first(), blind.last()) else { return Ok(lists) };
-    let (mut segments, mut query) = (Vec::new(), SegmentQuery::after(log.row.id, log.row.start));
+    let mut segments = Vec::new();
+    let mut query = SegmentQuery::after(log.row.id, log.row.start);
     while let rows @ [.., end] = &checker.meta.segments(&[query], PAGE).await?[..] {
         query.after = end.end;
         segments.extend_from_slice(rows);
@@ -111,8 +112,10 @@ impl<'a> Walk<'a> {
         segments: &[SegmentRow],
         span: Range<Offset>,
     ) -> Result<Self, RepairError> {
-        let (state, mut from) = (LogState::decode(&log.row.state).ok(), log.row.start);
-        let (mut aborted, mut open) = (Vec::new(), BTreeMap::new());
+        let state = LogState::decode(&log.row.state).ok();
+        let mut from = log.row.start;
+        let mut aborted = Vec::new();
+        let mut open = BTreeMap::new();
         if let Some(state) = state.as_ref().filter(|_| span.start >= log.row.state_end) {
             from = log.row.state_end;
             open.extend(state.open.iter().map(|it| (it.producer.id, vec![*it])));
@@ -141,7 +144,8 @@ impl<'a> Walk<'a> {
 
     /// Follows the next batch. `list` is set if its segment gets a new one.
     fn follow(&mut self, header: &BatchHeader, outcome: Option<Outcome>, list: Option<&mut Rebuilt>) {
-        let (producer, at) = (ProducerInstance::of(header), header.base_offset);
+        let producer = ProducerInstance::of(header);
+        let at = header.base_offset;
         if header.next_offset() <= self.from {
             return;
         }

@@ -35,7 +35,8 @@ impl Loss {
         log: &DamagedLog,
         lists: &RebuiltLists,
     ) -> Result<Vec<Self>, RepairError> {
-        let (mut losses, mut end) = (Vec::new(), None);
+        let mut losses = Vec::new();
+        let mut end = None;
         for (fault, why) in &log.faults {
             let mut pieces = Vec::new();
             match fault {
@@ -53,7 +54,8 @@ impl Loss {
                 Fault::UnknownEnd(_) => end = Some(Self::End { from: log.end, why: why.clone() }),
                 Fault::DirectoryCopy => {}
             }
-            let (start, before) = (log.row.start, losses.len());
+            let start = log.row.start;
+            let before = losses.len();
             let lost = pieces.iter().filter_map(Piece::lost).filter(|it| it.end > start);
             losses.extend(
                 lost.map(|it| Self::Records { offsets: it.start.max(start)..it.end, why: why.clone() }),

@@ -181,7 +181,8 @@ impl<'a> Repair<'a> {
     }
 
     async fn repair_shards(&self, incarnation: &Incarnation, clock: &dyn Clock) -> Result<(), RepairError> {
-        let (meta, checker) = (&*incarnation.meta, self.checker(&*incarnation.meta));
+        let meta = &*incarnation.meta;
+        let checker = self.checker(&*incarnation.meta);
         let shards: ShardSet = self.losses.iter().map(|(log, _)| Shard::of_log(*log)).collect();
         borrow(meta, shards).await?;
         let (_, damaged) = checker.check(shards).await?;
@@ -242,7 +243,8 @@ impl<'a> Repair<'a> {
         let objects = objects.chain(self.origins(meta, damaged).await?);
         // Nothing stands between a broker and its database.
         for id in BTreeSet::from_iter(objects.filter(|_| !self.bucket.is_database())) {
-            let (prefix, previous) = (id.incarnation.prefix(), ObjectId { seq: id.seq - 1, ..id }.key());
+            let prefix = id.incarnation.prefix();
+            let previous = ObjectId { seq: id.seq - 1, ..id }.key();
             if self.checker(meta).get(id, 0, 1).await?.is_none()
                 && self.bucket.list(&prefix, Some(&previous), ATTEMPTS).await?.contains(&id.key())
             {
@@ -267,8 +269,8 @@ impl<'a> Repair<'a> {
         meta: &dyn Meta,
         damaged: &BTreeMap<LogId, DamagedLog>,
     ) -> Result<Vec<ObjectId>, RepairError> {
-        let (texts, mut origins) =
-            (meta.findings(damaged.keys().copied().map(Shard::of_log).collect()).await?, Vec::new());
+        let texts = meta.findings(damaged.keys().copied().map(Shard::of_log).collect()).await?;
+        let mut origins = Vec::new();
         for finding in texts.iter().flat_map(|text| text.lines()).filter_map(Finding::parse) {
             let (Some((object, at)), Some(log)) = (finding.origin, damaged.get(&finding.log)) else {
                 continue;

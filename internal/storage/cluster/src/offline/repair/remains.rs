@@ -80,7 +80,8 @@ impl<'a> Remains<'a> {
         &self,
         offsets: Range<Offset>,
     ) -> Result<(BTreeSet<ProducerId>, bool), RepairError> {
-        let (mut producers, mut is_whole) = (BTreeSet::new(), true);
+        let mut producers = BTreeSet::new();
+        let mut is_whole = true;
         for (own, place) in self.within(offsets.clone()) {
             for piece in self.pieces(own, place).await? {
                 match piece {
@@ -100,7 +101,8 @@ impl<'a> Remains<'a> {
 
     /// The producers whose coordinators still owe the log a marker.
     pub(super) async fn unfinished(&self, open: &[OpenTransaction]) -> Result<Vec<ProducerId>, RepairError> {
-        let (meta, log) = (self.checker.meta, self.log.row.id);
+        let meta = self.checker.meta;
+        let log = self.log.row.id;
         let admissions = meta.admissions(&Vec::from_iter(open.iter().map(|it| (log, it.producer)))).await?;
         let running = open.iter().zip(admissions).filter(|(_, it)| *it == Admission::Admitted);
         let pending = meta.markers([Shard::of_log(log)].into_iter().collect()).await?;

@@ -53,8 +53,9 @@ impl Replacer<'_> {
         let is_end_unknown = faults.iter().any(|(fault, _)| matches!(fault, Fault::UnknownEnd(_)));
         let new_end = if is_end_unknown { end.plus(SKIPPED_OFFSETS) } else { *end };
         let list_at = |offset| self.lists.get(&(row.id, offset)).ok_or(RepairError::Changed);
-        let (mut runs, mut level, mut change) =
-            (Replacement::new(row.id, new_end, &state.aborted), 1, Change::default());
+        let mut runs = Replacement::new(row.id, new_end, &state.aborted);
+        let mut level = 1;
+        let mut change = Change::default();
         // The gaps whose transactions the state has followed.
         let mut saved_gaps = Vec::new();
         for (fault, _) in faults {
@@ -83,7 +84,8 @@ impl Replacer<'_> {
                 }
                 Fault::Segment(old) => {
                     let aborted = if old.has_aborted { &list_at(old.base)?.aborted[..] } else { &[] };
-                    let (mut new, mut next) = (Replacement::of_segment(row.id, new_end, aborted), old.base);
+                    let mut new = Replacement::of_segment(row.id, new_end, aborted);
+                    let mut next = old.base;
                     for piece in salvage::of_segment(&self.checker, old).await? {
                         let (end, epoch) = match &piece {
                             Piece::Kept(batch) => (batch.header().next_offset(), batch.header().leader_epoch),
@@ -157,7 +159,8 @@ impl Replacer<'_> {
         offsets: Range<Offset>,
         old: Option<&SegmentRow>,
     ) -> Result<SegmentRow, RepairError> {
-        let (object, encoded) = (self.incarnation.new_object(), directory.encode());
+        let object = self.incarnation.new_object();
+        let encoded = directory.encode();
         self.bucket
             .try_put(&object.key(), &[batches.into(), encoded.clone(), Directory::tail(&encoded)], ATTEMPTS)
             .await?;
@@ -221,7 +224,8 @@ impl Replacement {
 
     /// Adds these pieces as one run, because a load replaces only the runs that another one contains.
     fn join(&mut self, offsets: Range<Offset>, epoch: LeaderEpoch, pieces: &[Piece]) {
-        let (mut bytes, mut max_time) = (Vec::new(), TimestampMs::NONE);
+        let mut bytes = Vec::new();
+        let mut max_time = TimestampMs::NONE;
         for (index, piece) in pieces.iter().enumerate() {
             match (piece, pieces.get(index + 1)) {
                 (Piece::Kept(batch), _) => {
@@ -235,7 +239,9 @@ impl Replacement {
                 (Piece::Lost(lost), _) => self.put_lost(&mut bytes, lost.clone(), epoch),
             }
         }
-        let (base, next, len) = (offsets.start, offsets.end, bytes.len() as u32);
+        let base = offsets.start;
+        let next = offsets.end;
+        let len = bytes.len() as u32;
         self.push(Run { base, next, max_time, epoch, at: 0, len, crc: 0 }, &bytes);
     }
 

@@ -70,7 +70,10 @@ fn split(bytes: &Bytes, len: u32, offsets: Range<Offset>, epoch_max: LeaderEpoch
             .ok()
             .filter(|it| !overlaps && it.check_crc().is_ok())
     };
-    let (mut pieces, mut at, mut next, mut is_broken) = (Vec::new(), 0, offsets.start, false);
+    let mut pieces = Vec::new();
+    let mut at = 0;
+    let mut next = offsets.start;
+    let mut is_broken = false;
     while at < bytes.len() {
         let Some(batch) = batch_at(at, next) else {
             // A record may contain a batch, so the search goes byte by byte only if the length is useless.
@@ -83,7 +86,8 @@ fn split(bytes: &Bytes, len: u32, offsets: Range<Offset>, epoch_max: LeaderEpoch
         if mem::take(&mut is_broken) && next < header.base_offset {
             pieces.push(Piece::Lost(next..header.base_offset));
         }
-        (at, next) = (at + header.length, header.next_offset());
+        at += header.length;
+        next = header.next_offset();
         pieces.push(Piece::Kept(batch));
     }
     pieces.extend((next < offsets.end).then_some(Piece::Lost(next..offsets.end)));

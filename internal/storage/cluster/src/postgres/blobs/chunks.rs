@@ -46,7 +46,8 @@ pub(super) async fn store(
     pieces: Vec<Bytes>,
     lifetime: Duration,
 ) -> Result<(), Failure> {
-    let (bytes, begin) = (Rope::from_iter(pieces), layout::begin_in_chosen(session.incarnation));
+    let bytes = Rope::from_iter(pieces);
+    let begin = layout::begin_in_chosen(session.incarnation);
     loop {
         // The row locks the key. The next statement then sees the chunks of any earlier attempt.
         let (choice, row) = if session.has_chunk_tables.load(Ordering::Relaxed)
@@ -95,15 +96,17 @@ async fn insert(
     );
     let insert_part = |at: usize| async move {
         let part = bytes.extract(at..bytes.len().min(at + STATEMENT_BYTES)).unwrap_or_default();
-        let (at, part) = (at as i64, &part[..]);
+        let at = at as i64;
+        let part = &part[..];
         let parameters: [(&(dyn ToSql + Sync), Type); 3] =
             [(&key, Type::TEXT), (&at, Type::INT8), (&part, Type::BYTEA)];
-        let (declared, inserted) =
-            (send(client.execute_typed(declare, &parameters)), send(client.batch_execute(block)));
+        let declared = send(client.execute_typed(declare, &parameters));
+        let inserted = send(client.batch_execute(block));
         declared.await?;
         inserted.await
     };
-    let (begun, added) = (send(client.batch_execute(begin)), send(connection.query(row)));
+    let begun = send(client.batch_execute(begin));
+    let added = send(connection.query(row));
     // The last item commits.
     let step = |start: Option<usize>| {
         send(async move {
@@ -160,7 +163,8 @@ async fn read_from(
     let len = range.end.saturating_sub(range.start);
     let mut bytes = Vec::with_capacity(len.min(RESERVED_BYTES_MAX) as usize);
     while let Some(row) = rows.try_next().await? {
-        let (at, wanted) = (range.start + bytes.len() as u64, len as usize - bytes.len());
+        let at = range.start + bytes.len() as u64;
+        let wanted = len as usize - bytes.len();
         if row.try_get::<_, i32>(0)? == number_of(at) {
             let rest = row.try_get::<_, &[u8]>(1)?.get(at as usize % CHUNK_BYTES..).unwrap_or_default();
             bytes.extend_from_slice(&rest[..rest.len().min(wanted)]);

@@ -85,7 +85,8 @@ pub(super) async fn upgrade(connection: &Connection, me: IncarnationId) -> Resul
     if !Addition::Chunks.is_allowed(connection).await? {
         return Ok(());
     }
-    let (has_tables, is_done) = (exists("chunk_1"), exists("chunk_table"));
+    let has_tables = exists("chunk_1");
+    let is_done = exists("chunk_table");
     // Creating the tables takes the most time, and blocks nobody. So it has a transaction of its own.
     let create = format!(
         "IF {has_tables} THEN RETURN; END IF;

@@ -117,8 +117,9 @@ impl Blobs {
         if self.database.is_full() {
             return Err(Failure::DiskFull);
         }
-        let (key, own, len) =
-            (key.to_owned(), session.clone(), pieces.iter().map(|it| it.len() as u64).sum());
+        let key = key.to_owned();
+        let own = session.clone();
+        let len = pieces.iter().map(|it| it.len() as u64).sum();
         let stored = self
             .writes
             .call(session, len, move |it| Box::pin(chunks::store(it, own, key, pieces, lifetime)))
@@ -168,18 +169,23 @@ impl Objects for Blobs {
 
     async fn reclaim(&self) -> Result<Duration, ObjectError> {
         let session = self.session()?;
-        let (me, is_full, bytes) = (session.incarnation, self.database.is_full(), reclaim::ROUND_BYTES);
+        let me = session.incarnation;
+        let is_full = self.database.is_full();
+        let bytes = reclaim::ROUND_BYTES;
         Ok(self.writes.call(&session, bytes, move |it| Box::pin(reclaim::round(it, me, is_full))).await?)
     }
 
     async fn tidy(&self) -> Result<(), ObjectError> {
         let session = self.session()?;
-        let (pool, me) = (Pool::new(1), session.incarnation);
+        let pool = Pool::new(1);
+        let me = session.incarnation;
         Ok(pool.call(&session, shrink::CALL_BYTES, move |it| Box::pin(shrink::tidy(it, me))).await?)
     }
 
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
-        let (session, own, len) = (self.session()?, key.to_owned(), range.end.saturating_sub(range.start));
+        let session = self.session()?;
+        let own = key.to_owned();
+        let len = range.end.saturating_sub(range.start);
         let found = self.reads.call(&session, len, move |it| Box::pin(chunks::read(it, own, range))).await?;
         found.ok_or_else(|| ObjectError::Missing(key.into()))
     }
@@ -195,7 +201,9 @@ impl Objects for Blobs {
     async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError> {
         let session = self.session()?;
         loop {
-            let (me, keys, bytes) = (session.incarnation, keys.clone(), chunks::DELETED_BYTES);
+            let me = session.incarnation;
+            let keys = keys.clone();
+            let bytes = chunks::DELETED_BYTES;
             if !self
                 .writes
                 .call(&session, bytes, move |it| Box::pin(chunks::delete_some(it, me, keys)))
@@ -207,8 +215,9 @@ impl Objects for Blobs {
     }
 
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, ObjectError> {
-        let (session, prefix, after) =
-            (self.session()?, prefix.to_owned(), after.unwrap_or_default().to_owned());
+        let session = self.session()?;
+        let prefix = prefix.to_owned();
+        let after = after.unwrap_or_default().to_owned();
         Ok(self.reads.call(&session, 0, move |it| Box::pin(chunks::list(it, prefix, after))).await?)
     }
 }

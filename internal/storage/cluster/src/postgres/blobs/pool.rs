@@ -86,7 +86,8 @@ impl Pool {
         call: impl for<'a> FnOnce(&'a Connection) -> BoxFuture<'a, Result<T, Failure>> + Send + 'static,
     ) -> Result<T, Failure> {
         let turn = self.turns.clone().acquire_owned().await;
-        let (idle, session) = (self.idle.clone(), session.clone());
+        let idle = self.idle.clone();
+        let session = session.clone();
         let mut ending = session.ending.subscribe();
         let work = async move {
             let pooled = Pooled::take(&idle, &session).await?;
@@ -155,7 +156,8 @@ impl Pooled {
             timeout(address.patience, log_in).await.unwrap_or_else(|_| Err(too_slow(address.patience)));
         let connection = connection.map_err(|lost| Lost(format!("{lost}; {advice}").into()))?;
         let pooled = Self { connection, closer, session: session.this.clone() };
-        let (own, mut of_session) = (pooled.closer.0.clone(), session.ending.subscribe());
+        let own = pooled.closer.0.clone();
+        let mut of_session = session.ending.subscribe();
         let closing = close_idle(Arc::downgrade(idle), session.this.clone());
         spawn(async move {
             let mut of_own = own.subscribe();

@@ -35,7 +35,8 @@ pub(super) async fn round(
         return layout::upgrade(connection, me).await.map(|()| PAUSE);
     }
     let tables = usage::measure(connection).await?;
-    let (full_pages, mut has_empty) = (usage::full_pages(&tables), false);
+    let full_pages = usage::full_pages(&tables);
+    let mut has_empty = false;
     for it in &tables {
         // A table that was just opened has no object yet.
         let is_unused = it.objects == 0 && (it.pages > 0 || it.seconds_left < 0);
@@ -97,7 +98,8 @@ async fn truncate_empty(connection: &Connection, me: IncarnationId) -> Result<()
          WHERE state = 'empty' AND age(xmin) NOT BETWEEN 0 AND (SELECT age(relfrozenxid) FROM pg_class WHERE oid = 'chunk_table'::regclass)"
     );
     for row in connection.query(&frozen).await? {
-        let (table, version): (_, i64) = (Table(row.get(0)), row.get(1));
+        let table = Table(row.get(0));
+        let version: i64 = row.get(1);
         // A writer may have opened the table again.
         let truncate = format!(
             "LOCK TABLE {table} NOWAIT;

@@ -58,7 +58,8 @@ pub(super) async fn keep(session: &Arc<Session>) -> Result<(), Failure> {
     );
     let records: i64 = session.read(records).await?.first().map_or(0, |row| row.get(0));
     let wanted = (records / 32).clamp(PAGES_MIN, PAGES_MAX);
-    let (pool, me) = (Pool::new(1), session.incarnation);
+    let pool = Pool::new(1);
+    let me = session.incarnation;
     match reserved {
         Some(reserved) if reserved >= wanted / 8 * 7 => Ok(()),
         Some(reserved) => {

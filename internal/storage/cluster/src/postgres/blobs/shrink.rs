@@ -26,7 +26,8 @@ pub(super) async fn make_room(connection: &Connection, me: IncarnationId, pages:
     if !layout::is_upgraded(connection).await? {
         return shrink(connection, me, Table::OLD, pages + TRUNCATED_PAGES_MIN).await;
     }
-    let (mut tables, mut left) = (usage::measure(connection).await?, URGENT_PAGES_MAX);
+    let mut tables = usage::measure(connection).await?;
+    let mut left = URGENT_PAGES_MAX;
     tables.retain(|it| it.objects > 0 && it.wasted_pages() > TRUNCATED_PAGES_MIN.min(it.pages / 16));
     tables.sort_by_key(|it| it.wasted_pages());
     while let Some(it) = tables.pop().filter(|_| left >= TRUNCATED_PAGES_MIN) {
@@ -77,7 +78,8 @@ async fn erase(connection: &Connection, me: IncarnationId, table: Table) -> Resu
 ///
 /// The connection must be new. An older one would go on inserting where it last did, which may be the end of the file.
 async fn shrink(connection: &Connection, me: IncarnationId, table: Table, pages: i64) -> Result<(), Failure> {
-    let (client, vacuum) = (&connection.client, format!("VACUUM (TRUNCATE) {table}"));
+    let client = &connection.client;
+    let vacuum = format!("VACUUM (TRUNCATE) {table}");
     client.batch_execute(&vacuum).await?;
     let mut end: i64 =
         client.query_one(&format!("SELECT pg_relation_size('{table}') / 8192"), &[]).await?.get(0);

@@ -82,7 +82,8 @@ impl Followed {
         }
         self.tail.extend(update.runs);
         self.aborted.extend(update.aborted);
-        (self.bounds, self.size) = (update.bounds, update.size);
+        self.bounds = update.bounds;
+        self.size = update.size;
         if let Some(epochs) = update.epochs {
             self.epochs = epochs;
         }

@@ -114,7 +114,8 @@ impl Sessions<'_> {
         if let Some(earlier) = session.waiting.replace(answer) {
             let _ = earlier.send(wire::encode(&Updates::new()));
         }
-        (session.polled_at, session.tail_max) = (Instant::now(), TAIL_MAX.min(poll.tail_max as usize));
+        session.polled_at = Instant::now();
+        session.tail_max = TAIL_MAX.min(poll.tail_max as usize);
         for log in &poll.dropped {
             session.told.remove(log);
         }
@@ -183,7 +184,8 @@ impl Session {
         if before.is_none() && !is_wanted {
             return None;
         }
-        let (state, empty) = (reader.state.read(), Content::default());
+        let state = reader.state.read();
+        let empty = Content::default();
         let epoch = state.epoch(log).filter(|_| state.open.get(log).is_some());
         let before = before.filter(|it| Some(it.epoch) == epoch);
         let Some(epoch) = epoch.filter(|_| is_wanted || before.is_some()) else {

@@ -124,9 +124,11 @@ impl Link<'_> {
 
     fn apply(&self, updates: Updates, mut waiters: Waiters) {
         let (view, tail_max) = (self.reader.status.view.borrow().clone(), self.reader.tail_max());
-        let (node, changed) = (Some(self.leader), Vec::from_iter(updates.iter().map(|(log, _)| *log)));
+        let node = Some(self.leader);
+        let changed = Vec::from_iter(updates.iter().map(|(log, _)| *log));
         for (log, update) in updates {
-            let (leader, waiters) = (view.leader(Shard::of_log(log)), waiters.remove(&log));
+            let leader = view.leader(Shard::of_log(log));
+            let waiters = waiters.remove(&log);
             let update = update.filter(|it| leader == Leader { node, epoch: it.epoch });
             let logs = &mut self.reader.follower.table.lock().logs;
             if logs

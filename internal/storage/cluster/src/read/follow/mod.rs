@@ -67,8 +67,10 @@ pub(crate) async fn run(reader: Arc<Reader>) {
 
 /// Runs the links, and drops the logs that have moved or that nobody reads.
 async fn keep_links(reader: &Reader) -> Infallible {
-    let (mut links, mut views) = (FuturesUnordered::new(), reader.status.view.subscribe());
-    let (mut check_at, mut sessions) = (Instant::now(), 0);
+    let mut links = FuturesUnordered::new();
+    let mut views = reader.status.view.subscribe();
+    let mut check_at = Instant::now();
+    let mut sessions = 0;
     loop {
         tokio::select! {
             biased;
@@ -82,7 +84,8 @@ async fn keep_links(reader: &Reader) -> Infallible {
             _ = views.changed(), if !links.is_empty() => {}
             () = sleep_until(check_at), if !links.is_empty() => check_at = Instant::now() + CHECK_INTERVAL,
         }
-        let (view, mut bytes) = (views.borrow_and_update().clone(), 0);
+        let view = views.borrow_and_update().clone();
+        let mut bytes = 0;
         let tail_max = reader.tail_max();
         reader.unfollow(|log, followed| {
             let stays = followed.tidy(tail_max) && view.leader(Shard::of_log(log)) == followed.leader;

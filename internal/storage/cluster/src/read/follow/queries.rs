@@ -48,7 +48,8 @@ impl ClusterLog {
         runs_max: usize,
     ) -> Result<Option<Plan>, ReadError> {
         self.look_followed(|followed| {
-            let (offset, bounds) = (request.offset, followed.bounds);
+            let offset = request.offset;
+            let bounds = followed.bounds;
             let end = request.end.min(bounds.high_watermark);
             let runs = if offset < bounds.log_start {
                 return Err(ReadError::OutOfRange { offset, bounds });
@@ -71,7 +72,8 @@ impl ClusterLog {
 
     /// Reads as a follower. After a failure, the leader keeps its readers for a while.
     pub(in crate::read) async fn read_followed(&self, request: ReadRequest) -> Result<Read, ReadError> {
-        let (leader, mut last_damage) = (self.leader(), None);
+        let leader = self.leader();
+        let mut last_damage = None;
         for _ in 0..READ_ATTEMPTS {
             match self.try_read_followed(request).await {
                 // An object is damaged only if the leader names it again. Otherwise a merge has replaced it.
@@ -100,8 +102,8 @@ impl ClusterLog {
             // So only the leader calls an offset behind the end out of range.
             None => {
                 let bounds = self.look_followed(|it| it.bounds)?;
-                let (runs, end) =
-                    (self.ask_for_runs(request.offset).await?, request.end.min(bounds.high_watermark));
+                let runs = self.ask_for_runs(request.offset).await?;
+                let end = request.end.min(bounds.high_watermark);
                 if request.offset >= end {
                     return Err(ReadError::Moved);
                 }
@@ -114,8 +116,8 @@ impl ClusterLog {
 
     async fn try_read_followed(&self, request: ReadRequest) -> Result<Read, ReadError> {
         let plan = self.plan_with_leader(request).await?;
-        let (incarnation, needs_bucket) =
-            (self.incarnation()?, plan.runs.iter().any(|it| !it.placed.is_inline));
+        let incarnation = self.incarnation()?;
+        let needs_bucket = plan.runs.iter().any(|it| !it.placed.is_inline);
         let reading = self.collect(&incarnation, request, plan);
         let read =
             if needs_bucket { self.reader.bucket.unless_failing(reading).await } else { Some(reading.await) };

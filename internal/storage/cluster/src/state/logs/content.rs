@@ -143,7 +143,8 @@ impl Content {
             self.epochs.push((run.epoch, run.base));
             self.changed_end = self.changed_end.max(run.next);
         }
-        (self.end, self.next) = (self.end.max(run.next), self.next.max(run.next));
+        self.end = self.end.max(run.next);
+        self.next = self.next.max(run.next);
         self.insert(self.runs.len(), placed, objects);
     }
 
@@ -165,7 +166,8 @@ impl Content {
 
     /// Moves the start and the end of the segments forward, and drops the runs before them.
     pub(super) fn trim(&mut self, start: Offset, cut: Offset, objects: &mut StoredObjects) {
-        (self.start, self.cut) = (self.start.max(start), self.cut.max(cut));
+        self.start = self.start.max(start);
+        self.cut = self.cut.max(cut);
         let first = self.runs_start();
         self.aborted.retain(|aborted| aborted.last >= first);
         self.remove(0..self.runs.partition_point(|placed| placed.run.next <= first), objects);

@@ -218,7 +218,8 @@ impl Logs {
     pub(super) fn trim(&mut self, row: &LogRow, segment_bytes: u64, number: u64) {
         self.change(row.id, |content, objects| {
             if content.measured_by < number {
-                (content.segment_bytes, content.measured_by) = (segment_bytes, number);
+                content.segment_bytes = segment_bytes;
+                content.measured_by = number;
             }
             // Otherwise the log was deleted meanwhile, and a late marker has begun it again.
             if row.state_end <= content.end {
@@ -337,11 +338,15 @@ mod tests {
 
     /// Makes a mistake in a log with one run, and then gives up the unused objects. Returns why the broker has to stop.
     fn reason_after(mistake: fn(&mut Logs, &ObjectRow, Run)) -> Option<String> {
-        let (options, reason) = (Options::new(Node::default()), Arc::new(Mutex::new(None)));
-        let (limits, noted) = (ClusterPlan::of(1 << 20, 1 << 20, RUN_BYTES), reason.clone());
+        let options = Options::new(Node::default());
+        let reason = Arc::new(Mutex::new(None));
+        let limits = ClusterPlan::of(1 << 20, 1 << 20, RUN_BYTES);
+        let noted = reason.clone();
         let faults = Arc::new(move |why: &str| *noted.lock() = Some(why.to_owned()));
         let state = State::new(&options, limits, Arc::default(), Arc::new(Cache::new(0)), faults);
-        let (id, shards, written_at) = (ObjectId::default(), ShardSet::ALL, TimestampMs(0));
+        let id = ObjectId::default();
+        let shards = ShardSet::ALL;
+        let written_at = TimestampMs(0);
         let row = ObjectRow {
             id,
             level: 0,
@@ -352,7 +357,9 @@ mod tests {
             directory: None,
             body: None,
         };
-        let (base, next, epoch) = (Offset(0), Offset(5), LeaderEpoch(1));
+        let base = Offset(0);
+        let next = Offset(5);
+        let epoch = LeaderEpoch(1);
         let run = Run { base, next, max_time: written_at, epoch, at: 0, len: 9, crc: 0 };
         let unused = catch_unwind(AssertUnwindSafe(|| {
             state.change("mistake", |state| {

@@ -55,7 +55,9 @@ impl StoredObjects {
 
     /// Registers an object, so that it is given up when nothing uses it.
     pub(super) fn add(&mut self, row: &ObjectRow) {
-        let (size, written_at, is_inline) = (row.size, row.written_at, row.body.is_some());
+        let size = row.size;
+        let written_at = row.written_at;
+        let is_inline = row.body.is_some();
         let stored = Stored { is_inline, size, written_at, users: 0, live_bytes: 0, foreign_bytes: 0 };
         self.by_id.entry(row.id).or_insert(stored);
     }
@@ -77,7 +79,8 @@ impl StoredObjects {
     pub(super) fn count_user(&mut self, id: ObjectId, users: i64, bytes: i64) {
         let object = self.by_id.get_mut(&id).expect("a log uses an unknown object");
         let add = |count: u32, more| u32::try_from(i64::from(count) + more).expect("a count is out of range");
-        (object.users, object.live_bytes) = (add(object.users, users), add(object.live_bytes, bytes));
+        object.users = add(object.users, users);
+        object.live_bytes = add(object.live_bytes, bytes);
     }
 
     /// Forgets up to `most` objects without users. The result is sorted.

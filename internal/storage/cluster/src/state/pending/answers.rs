@@ -110,7 +110,8 @@ impl PendingBatches {
         is_view_batch: bool,
     ) -> Pending {
         let waiting = self.unacknowledged.entry(log).or_default();
-        (waiting.queue, waiting.bytes) = (Some(queue), waiting.bytes + bytes.len());
+        waiting.queue = Some(queue);
+        waiting.bytes += bytes.len();
         Pending { log, header, memory: self.own.count(bytes.len() + APPEND_BYTES), bytes, is_view_batch }
     }
 

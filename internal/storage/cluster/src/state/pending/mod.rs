@@ -150,8 +150,10 @@ impl PendingBatches {
     pub(super) fn clear(&mut self) {
         self.fail_relayed();
         let new = Self::new(0, self.limits, &self.signals, &self.received);
-        let (own, Self { allowance, refusals, .. }) = (self.own.clone(), { mem::replace(self, new) });
-        (self.allowance, self.refusals) = (allowance, refusals);
+        let own = self.own.clone();
+        let Self { allowance, refusals, .. } = { mem::replace(self, new) };
+        self.allowance = allowance;
+        self.refusals = refusals;
         assert_eq!(own.bytes(), 0, "pending batches have outlived their incarnation");
     }
 
@@ -166,7 +168,8 @@ impl PendingBatches {
 
     /// Whether a producer may add this many bytes. Staged batches need no memory here, but their owners must keep up.
     pub(crate) fn has_space(&self, bytes: usize) -> bool {
-        let (memory, limit) = (self.memory(), self.limits.pending);
+        let memory = self.memory();
+        let limit = self.limits.pending;
         (memory == 0 || memory + bytes <= limit) && self.relay.staged_bytes < limit.saturating_mul(2)
     }
 
@@ -197,8 +200,9 @@ impl PendingBatches {
     }
 
     fn shortest_way(&mut self, append: &Append, queue: &Content, capacity: &Capacity) -> Way {
-        let (header, inline_max, is_failing) =
-            (&append.header, self.limits.inline, capacity.is_bucket_failing);
+        let header = &append.header;
+        let inline_max = self.limits.inline;
+        let is_failing = capacity.is_bucket_failing;
         let catches_up =
             header.record_count > 1 && queue.released_at.is_some_and(|at| at.elapsed() < CATCH_UP_TIME);
         let is_small = header.length <= if catches_up { CATCH_UP_BYTES_MAX } else { SMALL_BYTES_MAX };

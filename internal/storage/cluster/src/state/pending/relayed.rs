@@ -46,8 +46,8 @@ pub(in crate::state) struct Relayed {
 
 impl Relayed {
     pub(in crate::state) fn new(owner: i32, epoch: LeaderEpoch, log: LogId, batch: &Produced) -> Self {
-        let (bytes, order_view) =
-            (Bytes::copy_from_slice(&batch.bytes), batch.order_view.as_ref().map(|it| it.id()));
+        let bytes = Bytes::copy_from_slice(&batch.bytes);
+        let order_view = batch.order_view.as_ref().map(|it| it.id());
         let payload = Payload::Staged { len: bytes.len() as u32, crc: crc32c(&bytes) };
         let header = BatchHeader { length: bytes.len(), ..batch.header };
         let batch = RelayedBatch { log, order_view, epoch, stamp: batch.stamp, gap_error: None, payload };
@@ -142,8 +142,11 @@ impl PendingBatches {
         logs: &Logs,
         capacity: &Capacity,
     ) -> Option<Ticket> {
-        let (Relayed { owner, header, bytes, mut batch }, relay) = (relayed, &mut self.relay);
-        let (log, queue, len) = (batch.log, batch.order_view.unwrap_or(batch.log), bytes.len());
+        let Relayed { owner, header, bytes, mut batch } = relayed;
+        let relay = &mut self.relay;
+        let log = batch.log;
+        let queue = batch.order_view.unwrap_or(batch.log);
+        let len = bytes.len();
         let is_small = len <= SMALL_BYTES_MAX && relay.inline_bytes + len <= self.limits.inline;
         let is_staged = !(is_small && self.allowance.take(len, capacity.is_bucket_failing));
         if is_staged && (capacity.is_bucket_failing || len > capacity.upload_max) {
@@ -246,7 +249,8 @@ impl RelayQueue {
     }
 
     fn add_staged(&mut self, upload_bytes: usize, unsent: Unsent, bytes: Bytes) {
-        let (now, BatchKey { queue, number, .. }) = (Instant::now(), unsent.key);
+        let now = Instant::now();
+        let BatchKey { queue, number, .. } = unsent.key;
         let filling = self.stages.pop_back_if(|stage| stage.times.is_some() && !stage.is_full(upload_bytes));
         let mut stage = filling.unwrap_or_else(|| Stage { number, ..Stage::default() });
         let staged = self.staged.entry(queue).or_default();

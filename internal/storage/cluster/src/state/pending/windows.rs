@@ -92,7 +92,8 @@ impl Windows {
         if window.batches.len() == REMEMBERED_BATCHES
             && window.batches.pop_front().is_some_and(|it| is_pending(&it))
         {
-            (window.exceeded_at, window.full_at) = (Some(Instant::now()), None);
+            window.exceeded_at = Some(Instant::now());
+            window.full_at = None;
         }
         if !is_within(window.sent_at.replace(Instant::now()), IDLE_TIME) {
             window.resumed_at = window.sent_at;
@@ -113,7 +114,8 @@ impl Windows {
     pub(super) fn catch_up(&mut self, header: &BatchHeader, take: impl FnOnce() -> bool) -> bool {
         let Some(window) = self.0.get_mut(&header.producer_id) else { return false };
         if !is_within(window.credited_at, CREDIT_PERIOD) {
-            (window.credit, window.credited_at) = (CREDIT, Some(Instant::now()));
+            window.credit = CREDIT;
+            window.credited_at = Some(Instant::now());
         }
         let is_taken = header.record_count > 1
             && header.length <= CATCH_UP_BATCH_MAX.min(window.credit)

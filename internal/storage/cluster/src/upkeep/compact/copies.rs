@@ -26,7 +26,8 @@ impl CopyAllowance {
     pub(super) fn renew(&mut self, deletion_delay: Duration) -> bool {
         let renewed =
             self.renewed_at.elapsed().div_duration_f64(deletion_delay.max(Duration::from_millis(1)));
-        (self.used, self.renewed_at) = ((self.used - renewed).max(0.0), Instant::now());
+        self.used = (self.used - renewed).max(0.0);
+        self.renewed_at = Instant::now();
         self.used < 1.0
     }
 

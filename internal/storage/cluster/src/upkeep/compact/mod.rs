@@ -48,7 +48,8 @@ const PAGE: usize = 1000;
 
 /// Cleans the compacted logs that this broker serves. Each pass gives every log one round.
 pub(super) async fn keep_compacting(upkeep: &Upkeep, incarnation: &Incarnation) -> Result<Infallible, Lost> {
-    let (mut watched, mut passed_at) = (BTreeMap::<LogId, Watched>::new(), Instant::now());
+    let mut watched = BTreeMap::<LogId, Watched>::new();
+    let mut passed_at = Instant::now();
     loop {
         let is_busy = watched.values().any(|it| it.next != Next::Pass);
         let pause = |pace: CleanerPace| {
@@ -141,7 +142,8 @@ impl Served {
 
     /// Looks at the content, unless the cleaner must leave the log alone.
     fn look<T>(&self, look: impl FnOnce(&Content) -> T) -> Result<T, Stop> {
-        let (id, state) = (self.log.id(), self.state().read());
+        let id = self.log.id();
+        let state = self.state().read();
         let is_wanted =
             state.epoch(id) == Some(self.epoch) && self.log.opened.settings.lock().compaction.is_some();
         state.logs.get(id).filter(|_| is_wanted).map(look).ok_or(Stop::Interrupted)
@@ -271,7 +273,8 @@ impl Watched {
 fn compacted_logs(upkeep: &Upkeep, mut known: BTreeMap<LogId, Watched>) -> BTreeMap<LogId, Watched> {
     let state = upkeep.state.read();
     let watch = |id: &LogId| {
-        let (epoch, opened) = (state.epoch(*id)?, state.open.get(*id)?);
+        let epoch = state.epoch(*id)?;
+        let opened = state.open.get(*id)?;
         opened.settings.lock().compaction?;
         let new = || {
             let log = Arc::new(ClusterLog { reader: upkeep.reader.clone(), opened: opened.clone() });

@@ -32,10 +32,13 @@ impl Output {
     }
 
     pub(super) fn append(&mut self, header: &BatchHeader, batch: &[u8], horizon: Option<TimestampMs>) {
-        let (next, max_time, epoch) = (header.next_offset(), header.max_timestamp, header.leader_epoch);
+        let next = header.next_offset();
+        let max_time = header.max_timestamp;
+        let epoch = header.leader_epoch;
         let run = Run { base: self.next, next, max_time, epoch, at: 0, len: batch.len() as u32, crc: 0 };
         self.directory.push(self.log, run, batch);
-        (self.next, self.horizon) = (next, self.horizon.into_iter().chain(horizon).min());
+        self.next = next;
+        self.horizon = self.horizon.into_iter().chain(horizon).min();
         self.pending.extend_from_slice(batch);
         if self.pending.len() >= Run::LEN_MAX as usize / 2 {
             self.close_piece();

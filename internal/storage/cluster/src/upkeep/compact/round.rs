@@ -77,12 +77,14 @@ pub(super) async fn clean(
         }
     };
 
-    let (mapped_end, last) = (keys.end(), served.look(|content| content.end.plus(-1))?);
+    let mapped_end = keys.end();
+    let last = served.look(|content| content.end.plus(-1))?;
     let old = &plan.segments[..plan.segments.partition_point(|row| row.base < mapped_end)];
     let now = upkeep.time.now_for_compaction(&plan.compaction);
     let mut rules = CompactionRules::new(keys, filter, now, plan.compaction.delete_retention, last);
     let mut rewrite = Rewrite { settings: &plan.settings, mapped_end, old, new: Vec::new(), kept_bytes: 0 };
-    let (bytes_before, mut bytes_after) = (bytes_of(old), 0);
+    let bytes_before = bytes_of(old);
+    let mut bytes_after = 0;
     while let Some((first, rest)) = rewrite.old.split_first() {
         if round.is_deleted(first.end)? {
             rewrite.old = rest;
@@ -108,7 +110,8 @@ pub(super) async fn clean(
         metrics.compacted_bytes += bytes_before;
         metrics.compaction_removed_bytes += bytes_before.saturating_sub(bytes_after);
     }
-    let (name, ms) = (served.log.name(), began.elapsed().as_millis());
+    let name = served.log.name();
+    let ms = began.elapsed().as_millis();
     tracing::info!(bytes_before, bytes_after, ms, "{name}: compacted the records before offset {mapped_end}");
     if let Some(start) = rules.new_log_start() {
         served.look(|_| ())?;
@@ -169,12 +172,16 @@ impl Rewrite<'_> {
         round: &mut Round<'_>,
         mut rules: CompactionRules,
     ) -> Result<CompactionRules, Stop> {
-        let (log, first) = (round.served.log.id(), self.old[0]);
+        let log = round.served.log.id();
+        let first = self.old[0];
         // Under a limit for uploads, this leaves room for the directory. A bucket that takes nothing refuses the first output.
         let size = round.sizes.output.min(round.upkeep.bucket.upload_max() / 2);
-        let (mut output, mut last, mut epoch) = (Output::new(log, first.base), first, LeaderEpoch(0));
+        let mut output = Output::new(log, first.base);
+        let mut last = first;
+        let mut epoch = LeaderEpoch(0);
         let joined_max = size.min(self.settings.segment_bytes as usize);
-        let (is_clean, mut old_runs) = (first.clean_end == Some(first.end), Vec::new());
+        let is_clean = first.clean_end == Some(first.end);
+        let mut old_runs = Vec::new();
         // A join would renew the times by which the deleted records are erased.
         let is_whole = round.served.look(|content| first.base >= content.start)?;
         let joins = |row: &SegmentRow, joined: usize, is_second: bool| {
@@ -227,8 +234,8 @@ impl Rewrite<'_> {
             Snapshot::of(&state, log).filter(|_| state.epoch(log) == Some(round.served.epoch))
         };
         round.served.look(|_| ())?;
-        let (logs, addition) =
-            (vec![snapshot.ok_or(Stop::Interrupted)?], Addition::Cleaned(log, self.new.clone()));
+        let logs = vec![snapshot.ok_or(Stop::Interrupted)?];
+        let addition = Addition::Cleaned(log, self.new.clone());
         if save(&round.upkeep.state, &round.upkeep.cache, round.incarnation, logs, Some(addition)).await? {
             Ok(rules)
         } else {
@@ -239,7 +246,8 @@ impl Rewrite<'_> {
     /// Uploads a new segment. It inherits the times of the last one that went into it.
     async fn upload(&mut self, round: &mut Round<'_>, output: Output, last: &SegmentRow) -> Result<(), Stop> {
         round.allow(output.size()).await?;
-        let (directory, runs) = (output.directory.encode(), &output.directory.runs);
+        let directory = output.directory.encode();
+        let runs = &output.directory.runs;
         let max_time = runs.iter().map(|(_, run)| run.max_time).max().unwrap_or(TimestampMs::NONE);
         // A segment that has lost all records expires by this time. A later one would keep the following segments too.
         let written_at = if max_time.0 < 0 { last.written_at.min(time_of(last)) } else { last.written_at };
@@ -256,8 +264,10 @@ impl Rewrite<'_> {
             horizon: output.horizon,
             ..*last
         };
-        let (crc, lifetime) = (output.directory.crc(), round.upkeep.segment_lifetime(row.log, max_time));
-        let (bucket, size) = (&round.upkeep.bucket, output.size());
+        let crc = output.directory.crc();
+        let lifetime = round.upkeep.segment_lifetime(row.log, max_time);
+        let bucket = &round.upkeep.bucket;
+        let size = output.size();
         // If the upload fails, it may still have left an object.
         self.new.push(row);
         let upload = bucket.put(row.object, output.into_batches().into_iter(), crc, &directory, lifetime);

@@ -82,7 +82,8 @@ impl Source {
     /// Downloads the next runs, unless they begin at `end` or later, or the segment is deleted.
     pub(super) async fn next(&mut self, round: &mut Round<'_>, end: Offset) -> Result<Option<Chunk>, Stop> {
         let Some(first) = self.runs.pop_front_if(|run| run.base < end) else { return Ok(None) };
-        let (mut runs, mut range) = (vec![first], first.range());
+        let mut runs = vec![first];
+        let mut range = first.range();
         while let Some(run) =
             self.runs.pop_front_if(|run| range.len() + run.len as usize <= round.sizes.chunk)
         {

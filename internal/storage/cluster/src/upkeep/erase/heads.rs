@@ -95,6 +95,8 @@ impl Head {
 
     /// Notes that the log has no stored record before `start`.
     pub(super) fn note_erased(&mut self, start: Offset, first_time: Option<TimestampMs>, now: TimestampMs) {
-        (self.erased_start, self.erased_at, self.first_time) = (start, Some(now), first_time);
+        self.erased_start = start;
+        self.erased_at = Some(now);
+        self.first_time = first_time;
     }
 }

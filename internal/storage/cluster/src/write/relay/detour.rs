@@ -84,7 +84,8 @@ impl Writer {
             // Its producer should see no refusal.
             Relaying::UntilStored => (true, has_moved()),
         };
-        let (shard, state) = (Shard::of_log(log.id), self.state.read());
+        let shard = Shard::of_log(log.id);
+        let state = self.state.read();
         if state.shards.served().contains(shard) || log.is_deleted() {
             moved.stalled_since = None;
             let must_upload = matches!(relaying, Relaying::Always | Relaying::UntilStored)
@@ -202,7 +203,8 @@ impl Detour {
         if !is_refused(&first) && !self.batches.front().is_some_and(|kept| insists(kept, &first)) {
             self.answer(0, first);
             let mut moved = self.writer.moves.of(self.shard);
-            (moved.loaded_epoch, moved.stalled_since) = (self.epoch, None);
+            moved.loaded_epoch = self.epoch;
+            moved.stalled_since = None;
             return;
         }
         self.writer.moves.of(self.shard).loaded_epoch = None;

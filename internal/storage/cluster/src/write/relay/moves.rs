@@ -52,7 +52,8 @@ impl Moves {
         let now = Instant::now();
         for (mut shard, leader) in self.0.iter().map(Mutex::lock).zip(&view.leaders) {
             if shard.epoch.replace(leader.epoch) != Some(leader.epoch) {
-                (shard.moved_at, shard.stalled_since) = (Some(now), None);
+                shard.moved_at = Some(now);
+                shard.stalled_since = None;
             }
         }
     }

@@ -111,7 +111,8 @@ impl<'a> Receiver<'a> {
         shipment: Shipment,
         bytes: usize,
     ) -> BoxFuture<'a, Result<WriteAnswer, AppendError>> {
-        let (writer, staged) = (self.writer, self.staged.clone());
+        let writer = self.writer;
+        let staged = self.staged.clone();
         self.waiting.retain(|call| call.appended.has_changed().is_ok());
         let waiting_bytes: usize = self.waiting.iter().map(|call| call.bytes).sum();
         if self.waiting.len() >= WAITING_CALLS_MAX || waiting_bytes > writer.limits.relayed_calls {
@@ -155,7 +156,9 @@ async fn admit(
     to_append: &mut Turn,
 ) -> Option<(Vec<Ticket>, Option<(Reservation, Counted)>)> {
     let len: usize = batches.iter().map(|batch| batch.payload.staged_len()).sum();
-    let (mut download, mut memory, mut _received) = (Bytes::new(), None, None);
+    let mut download = Bytes::new();
+    let mut memory = None;
+    let mut _received = None;
     if let Some(((object, at), mut turn)) = staged_at.zip(to_download) {
         turn.wait().await;
         let at = usize::try_from(at).ok().filter(|_| len <= writer.limits.pending + DOWNLOAD_EXCESS_MAX)?;

@@ -88,7 +88,8 @@ async fn keep_discarding(incarnation: &Incarnation, used: &UsedObjects) -> Resul
 
 async fn keep_sending(writer: &Writer, incarnation: &Incarnation, used: &Arc<UsedObjects>) -> Infallible {
     // The uploads belong to the first stages, in order.
-    let (mut uploads, mut calls) = (FuturesOrdered::new(), FuturesUnordered::new());
+    let mut uploads = FuturesOrdered::new();
+    let mut calls = FuturesUnordered::new();
     let mut next_round = Instant::now();
     loop {
         let has_ready = writer.state.read().pending.has_ready();
@@ -126,7 +127,8 @@ fn next_upload(writer: &Writer, running: usize) -> Option<Instant> {
 }
 
 async fn upload(writer: &Writer, object: StagedObject, batches: Rope) -> Option<Arc<StagedObject>> {
-    let (key, pieces) = (object.id.key(), Vec::from_iter(batches.pieces()));
+    let key = object.id.key();
+    let pieces = Vec::from_iter(batches.pieces());
     let put = timeout(UPLOAD_MAX, writer.bucket.try_put(&key, &pieces, usize::MAX));
     matches!(writer.bucket.unless_failing(put).await, Some(Ok(Ok(())))).then(|| Arc::new(object))
 }
@@ -148,7 +150,8 @@ fn take_stage(writer: &Writer, object: Option<ObjectId>) -> Vec<Outgoing> {
 /// Divides batches by their owners, in the order of their staged bytes.
 fn into_calls(mut batches: Vec<Unsent>, object: Option<ObjectId>) -> Vec<Outgoing> {
     batches.sort_by_key(|unsent| unsent.owner);
-    let (mut calls, mut at) = (Vec::<Outgoing>::new(), 0);
+    let mut calls = Vec::<Outgoing>::new();
+    let mut at = 0;
     for Unsent { key, owner, batch } in batches {
         let filling = calls.pop_if(|call| call.owner == owner && call.keys.len() < CALL_BATCHES_MAX);
         let mut call = filling.unwrap_or_else(|| {

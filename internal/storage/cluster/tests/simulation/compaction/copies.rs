@@ -18,7 +18,8 @@ async fn clean_log(compaction: Compaction) -> (SimCluster, Broker, LogId) {
     let (cluster, topic) = cluster(1).await;
     let broker =
         Broker::start(&cluster, &topic, Options { deletion_delay: seconds(3600), ..options(1) }).await;
-    let (mut builder, value) = (BatchBuilder::new(), vec![0; LOG_BYTES]);
+    let mut builder = BatchBuilder::new();
+    let value = vec![0; LOG_BYTES];
     builder
         .push(&NewRecord { timestamp: CREATED, key: Some(&[0; 4]), value: Some(&value), headers: &[] })
         .unwrap();
@@ -39,7 +40,8 @@ async fn copies_after(
     log: LogId,
     keys: impl IntoIterator<Item = u32>,
 ) -> usize {
-    let (before, backup) = (cluster.bucket_bytes(), cluster.backup());
+    let before = cluster.bucket_bytes();
+    let backup = cluster.backup();
     for key in keys {
         write(broker, log, [key]).await;
         sleep(seconds(3)).await;

@@ -97,7 +97,8 @@ pub(super) async fn write_in_transaction(
     producer: ProducerInstance,
     sequence: i32,
 ) {
-    let (log, key) = (topic.logs[0], producer.id.0 as u32);
+    let log = topic.logs[0];
+    let key = producer.id.0 as u32;
     coordinate(cluster, topic, producer, Step::Add(log)).await;
     let batch = build(builder(producer, sequence).transactional(), &[(key, Some(1))], Compression::None);
     broker.write(log, batch).await.unwrap();
@@ -105,14 +106,17 @@ pub(super) async fn write_in_transaction(
 
 /// Reads as a consumer of committed records does, up to the last stable offset.
 async fn consume(broker: &Broker, log: LogId, max_bytes: usize) -> Vec<(i64, Entry)> {
-    let (bounds, mut records) = (broker.logs[&log].bounds(), Vec::new());
-    let (mut next, mut filter) = (bounds.log_start, BatchFilter::new(64 << 20));
+    let bounds = broker.logs[&log].bounds();
+    let mut records = Vec::new();
+    let mut next = bounds.log_start;
+    let mut filter = BatchFilter::new(64 << 20);
     assert!(next >= Offset::ZERO, "the broker does not lead log {log}");
     while next < bounds.last_stable {
         let search = AbortedSearch::new(next..bounds.last_stable, 1);
         let search = broker.logs[&log].clone().find_aborted(search).await.unwrap();
         let request = ReadRequest { end: search.range().end, ..ReadRequest::new(next, max_bytes) };
-        let (mut ahead, mut aborting) = (search.into_found(), HashSet::new());
+        let mut ahead = search.into_found();
+        let mut aborting = HashSet::new();
         let batches = broker.read(log, request).await.unwrap();
         // A swap between the search and the read can leave no batch in the range.
         let batches = if batches.is_empty() && request.end < bounds.last_stable { continue } else { batches };
@@ -159,7 +163,8 @@ async fn the_ratio_and_the_lags_decide_when_a_slow_log_is_cleaned() {
     ];
     for (compaction, quiet) in cases {
         let (cluster, topic) = cluster(1).await;
-        let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+        let broker = Broker::start(&cluster, &topic, options(1)).await;
+        let log = topic.logs[0];
         compact(&broker, compaction);
         write(&broker, log, [1, 2, 1]).await;
         sleep(seconds(quiet)).await;
@@ -172,7 +177,8 @@ async fn the_ratio_and_the_lags_decide_when_a_slow_log_is_cleaned() {
 #[tokio::test(start_paused = true)]
 async fn the_next_owner_knows_what_is_clean_and_when_a_tombstone_may_go() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, options(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
+    let log = topic.logs[0];
     let compaction = Compaction { delete_retention: seconds(3600), ..EAGER };
     compact(&broker, compaction);
     let entries = [(1, Some(1)), (1, None), (2, Some(2))];
@@ -194,7 +200,8 @@ async fn the_next_owner_knows_what_is_clean_and_when_a_tombstone_may_go() {
 #[tokio::test(start_paused = true)]
 async fn a_reader_gets_no_aborted_records_from_a_segment_that_is_being_replaced() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+    let log = topic.logs[0];
     let producer = begin(&cluster, &topic, &broker, 100).await;
     write(&broker, log, 0..40).await;
     sleep(seconds(1)).await;
@@ -221,7 +228,8 @@ async fn a_reader_gets_no_aborted_records_from_a_segment_that_is_being_replaced(
 #[tokio::test(start_paused = true)]
 async fn a_read_passes_segments_that_have_lost_all_records() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+    let log = topic.logs[0];
     for _ in 0..3 {
         write(&broker, log, 0..40).await;
     }
@@ -279,7 +287,8 @@ async fn many_keys_take_several_rounds_within_the_memory_and_the_pace() {
 async fn compaction_writes_smaller_segments_behind_a_proxy_with_a_size_limit() {
     let (cluster, topic) = cluster(1).await;
     let sized = Options { segment_bytes: 500_000, ..options(1) };
-    let (broker, log) = (Broker::start(&cluster, &topic, sized).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, sized).await;
+    let log = topic.logs[0];
     for first in (0..12_000).step_by(500) {
         write(&broker, log, (first..first + 500).map(|key| key % 10_000)).await;
     }
@@ -295,8 +304,8 @@ async fn compaction_writes_smaller_segments_behind_a_proxy_with_a_size_limit() {
 #[tokio::test(start_paused = true)]
 async fn a_damaged_segment_stops_only_what_follows_it_in_its_log() {
     let (cluster, topic) = cluster(2).await;
-    let (broker, [damaged, intact]) =
-        (Broker::start(&cluster, &topic, tiny(1)).await, [0, 1].map(|at| topic.logs[at]));
+    let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+    let [damaged, intact] = [0, 1].map(|at| topic.logs[at]);
     for _ in 0..2 {
         write(&broker, damaged, [1; 40]).await;
         sleep(seconds(1)).await;

@@ -44,7 +44,9 @@ async fn the_last_value_of_every_key_survives() {
         let broker = Broker::start(&cluster, &topic, tiny(1)).await;
         cluster.set_faults(Faults { latency: millis(20), ..Faults::default() });
         compact(&broker, EAGER);
-        let (random, producers, committed) = (SeededRandom::new(seed), Default::default(), BTreeMap::new());
+        let random = SeededRandom::new(seed);
+        let producers = Default::default();
+        let committed = BTreeMap::new();
         let mut run = Run { random, cluster, topic, broker, producers, committed };
         for step in 0..STEPS {
             run.step(step).await;
@@ -78,7 +80,8 @@ impl Run {
 
     async fn write(&mut self, value: u32, producer: Option<usize>) {
         let entry = |_| (self.below(30) as u32, (self.below(4) > 0).then_some(value));
-        let (log, entries) = (self.topic.logs[0], Vec::from_iter((0..=self.below(8)).map(entry)));
+        let log = self.topic.logs[0];
+        let entries = Vec::from_iter((0..=self.below(8)).map(entry));
         let mut batch = BatchBuilder::new();
         if let Some(at) = producer {
             let instance = ProducerInstance::new(at as i64, 0);
@@ -137,7 +140,8 @@ impl Run {
         for at in 0..3 {
             self.end(at, Outcome::Abort).await;
         }
-        let (log, last) = (self.topic.logs[0], (99, Some(0)));
+        let log = self.topic.logs[0];
+        let last = (99, Some(0));
         let appended = self.broker.write(log, build(BatchBuilder::new(), &[last], Compression::None)).await;
         self.committed.insert(appended.unwrap().base_offset.0, last);
         self.cluster.set_faults(Faults::default());

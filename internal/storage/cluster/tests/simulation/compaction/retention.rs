@@ -22,12 +22,14 @@ fn compacted() -> LogSettings {
 async fn last_values_expire_on_time_and_segments_of_different_ages_stay_apart() {
     let (cluster, topic) = cluster(1).await;
     let options = Options { retention_interval: seconds(1), ..options(1) };
-    let (broker, log) = (Broker::start(&cluster, &topic, options).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, options).await;
+    let log = topic.logs[0];
     broker.logs[&log].set_settings(LogSettings { retention_age: Some(seconds(3600)), ..compacted() });
     broker.storage.set_cleaner_pace(PACE);
     for (minutes, keys) in [(0, [1, 2, 1]), (30, [2, 3, 3])] {
         broker.host.set_skipped_time(minutes * MINUTE_MS);
-        let (time, entries) = (TimestampMs(CREATED.0 + minutes * MINUTE_MS), keys.map(|key| (key, Some(0))));
+        let time = TimestampMs(CREATED.0 + minutes * MINUTE_MS);
+        let entries = keys.map(|key| (key, Some(0)));
         broker.write(log, build_at(time, BatchBuilder::new(), &entries, Compression::None)).await.unwrap();
         sleep(seconds(2)).await;
     }
@@ -42,7 +44,8 @@ async fn last_values_expire_on_time_and_segments_of_different_ages_stay_apart() 
 #[tokio::test(start_paused = true)]
 async fn a_segment_that_has_lost_all_records_does_not_hold_up_retention() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+    let log = topic.logs[0];
     // As after an import, the segments are much younger than their records.
     broker.host.set_skipped_time(50 * MINUTE_MS);
     for _ in 0..2 {
@@ -61,7 +64,8 @@ async fn a_segment_that_has_lost_all_records_does_not_hold_up_retention() {
 #[tokio::test(start_paused = true)]
 async fn a_long_round_passes_the_segments_that_retention_has_deleted_meanwhile() {
     let (cluster, topic) = cluster(1).await;
-    let (broker, log) = (Broker::start(&cluster, &topic, tiny(1)).await, topic.logs[0]);
+    let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+    let log = topic.logs[0];
     for _ in 0..10 {
         write(&broker, log, 0..40).await;
     }

@@ -34,7 +34,8 @@ impl Run {
         work: impl FnOnce(Arc<Self>, Arc<Broker>) -> W,
     ) -> Option<T> {
         self.history.lock().operations += 1;
-        let ((sender, answer), work) = (oneshot::channel(), work(self.clone(), broker.clone()));
+        let (sender, answer) = oneshot::channel();
+        let work = work(self.clone(), broker.clone());
         broker.host.spawn(Box::pin(async move { drop(sender.send(work.await)) }));
         timeout(REQUEST_MAX, answer).await.ok()?.ok()
     }
@@ -94,8 +95,10 @@ impl Producer {
     }
 
     fn new_batch(&mut self, log: LogId, transaction: Option<usize>) -> (usize, Produced) {
-        let (run, sequence) = (&self.run, self.sequences.entry(log).or_default());
-        let (builder, records) = (builder(self.instance, *sequence), 1 + run.below(3) as i32);
+        let run = &self.run;
+        let sequence = self.sequences.entry(log).or_default();
+        let builder = builder(self.instance, *sequence);
+        let records = 1 + run.below(3) as i32;
         *sequence += records;
         let number = run.history.lock().send(Sent { log, producer: self.instance.id, transaction });
         let builder = if transaction.is_some() { builder.transactional() } else { builder };
@@ -111,7 +114,8 @@ async fn append(
     batches: Vec<(usize, Produced)>,
     has_zone: bool,
 ) -> Vec<Result<(), AppendError>> {
-    let (mut tickets, mut answers) = (Vec::new(), Vec::new());
+    let mut tickets = Vec::new();
+    let mut answers = Vec::new();
     for (number, batch) in batches {
         if run.below(3) == 0 {
             run.pause(40).await;
@@ -145,7 +149,8 @@ pub(super) async fn write_once(run: &Arc<Run>, broker: &Arc<Broker>, log: LogId,
 
 /// Writes bursts to one log, and nothing between them.
 pub(super) async fn produce_bursts(run: Arc<Run>, id: i64) {
-    let (mut producer, log) = (Producer::new(&run, id), run.pick(&run.topic.logs));
+    let mut producer = Producer::new(&run, id);
+    let log = run.pick(&run.topic.logs);
     while run.goes_on() {
         for _ in (0..run.below(30)).take_while(|_| run.goes_on()) {
             producer.write(log, None, usize::MAX).await;
@@ -158,7 +163,8 @@ pub(super) async fn produce_bursts(run: Arc<Run>, id: i64) {
 pub(super) async fn check_latency(run: &Arc<Run>, id: i64) {
     // The batches of a write may need two uploads, at a relay and again at the owner.
     let normal = run.options.upload_interval * 4 + millis(200);
-    let (mut producer, began) = (Producer::new(run, id), Instant::now());
+    let mut producer = Producer::new(run, id);
+    let began = Instant::now();
     loop {
         let mut slowest = Duration::ZERO;
         for log in &run.topic.logs {
@@ -240,7 +246,8 @@ async fn fetch(
     is_committed: bool,
 ) -> Option<Offset> {
     let read = async {
-        let (mut aborted, mut end) = (None, request.end);
+        let mut aborted = None;
+        let mut end = request.end;
         if is_committed {
             let bounds = broker.logs[&log].bounds();
             let mut search = AbortedSearch::new(request.offset..bounds.last_stable, run.pick(&[1, 100]));

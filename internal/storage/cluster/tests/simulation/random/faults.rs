@@ -24,7 +24,8 @@ const CLOCK_ERROR_MS: usize = 7 * 3_600_000;
 pub(super) async fn start(run: &Run, place: usize) -> Arc<Broker> {
     let options = Options { node: Node { id: place as i32, ..Node::default() }, ..run.options.clone() };
     loop {
-        let (host, (former, has_returned)) = (run.cluster.host(), run.former_primary.lock().clone());
+        let host = run.cluster.host();
+        let (former, has_returned) = run.former_primary.lock().clone();
         // Without a bucket, the server does not start beside two primaries.
         host.set_other_server((has_returned && run.cluster.has_bucket()).then_some(former));
         match Broker::on(host, &run.topic, options.clone()).await {
@@ -51,7 +52,8 @@ pub(super) async fn afflict_broker(run: Arc<Run>, place: usize) {
             return;
         }
         run.history.lock().faults += 1;
-        let (host, outage) = (broker.host.clone(), run.pick(&[200, OUTAGE_MS, OUTAGE_MS]));
+        let host = broker.host.clone();
+        let outage = run.pick(&[200, OUTAGE_MS, OUTAGE_MS]);
         match run.below(8) {
             fault @ 0..3 => {
                 match fault {
@@ -85,7 +87,9 @@ pub(super) async fn afflict_broker(run: Arc<Run>, place: usize) {
 
 /// Freezes a leader until another broker has taken over, and lets both write. Random faults rarely meet in this way.
 pub(super) async fn wake_former_leader(run: &Arc<Run>) {
-    let (mut old, mut new, log) = (start(run, 0).await, start(run, 1).await, run.topic.logs[0]);
+    let mut old = start(run, 0).await;
+    let mut new = start(run, 1).await;
+    let log = run.topic.logs[0];
     sleep(millis(1200)).await;
     if new.epoch(log).is_some() {
         std::mem::swap(&mut old, &mut new);

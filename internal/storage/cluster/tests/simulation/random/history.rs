@@ -147,7 +147,8 @@ impl History {
         mut aborted: Option<Vec<(Offset, ProducerId)>>,
     ) {
         for batch in batches {
-            let (offset, producer) = (batch.header().base_offset, batch.header().producer_id);
+            let offset = batch.header().base_offset;
+            let producer = batch.header().producer_id;
             // Brokers skip offsets only if the database has lost commits.
             if is_gap(batch.header()) {
                 self.report(Anomaly::Gap, format!("log {log} skips offsets at {offset}"));

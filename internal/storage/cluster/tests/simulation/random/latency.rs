@@ -45,7 +45,8 @@ struct Producer<'a> {
 impl Producer<'_> {
     /// Produces for a second, and returns the median latency.
     async fn median(&mut self) -> Duration {
-        let (began, mut latencies) = (Instant::now(), Vec::new());
+        let began = Instant::now();
+        let mut latencies = Vec::new();
         while began.elapsed() < seconds(1) {
             while self.window.len() < 5 {
                 let request = self.next_request();
@@ -86,8 +87,10 @@ impl Producer<'_> {
 pub(super) async fn run(seed: u64) -> Result<(), String> {
     let random = SeededRandom::new(seed);
     let pick = |choices: [u32; 3]| choices[random.next_u64() as usize % 3];
-    let (count, megabytes, skew, time) =
-        (pick([8, 30, 100]), pick([3, 5, 8]), pick([1, 2, 5]), pick([2, 5, 14]));
+    let count = pick([8, 30, 100]);
+    let megabytes = pick([3, 5, 8]);
+    let skew = pick([1, 2, 5]);
+    let time = pick([2, 5, 14]);
     let fault = *OUTAGES.iter().chain(TROUBLES).cycle().nth(seed as usize).unwrap();
     let (cluster, topic) = cluster(count).await;
     let broker = Broker::start(&cluster, &topic, options(1)).await;
@@ -102,7 +105,8 @@ pub(super) async fn run(seed: u64) -> Result<(), String> {
     };
     let partitions = topic.logs.iter().zip(weights).map(partition).collect();
     let mut producer = Producer { broker: &broker, partitions, window: VecDeque::new() };
-    let (normal, ended_at) = (producer.median().await, Cell::new(None));
+    let normal = producer.median().await;
+    let ended_at = Cell::new(None);
 
     let disturb = async {
         trouble(std::slice::from_ref(&broker.host), fault, seconds(time.into())).await;

@@ -103,7 +103,8 @@ fn seeds() -> (u64, u64) {
 
 fn run(seed: u64, flaw: Option<Flaw>) -> History {
     simulate(async {
-        let (cluster, random) = (SimCluster::new(seed), SeededRandom::new(!seed));
+        let cluster = SimCluster::new(seed);
+        let random = SeededRandom::new(!seed);
         let cluster = if seed % 5 == 3 && flaw.is_none() { cluster.without_bucket() } else { cluster };
         let pick = |choices: [usize; 3]| choices[random.next_u64() as usize % 3];
         let options = Options {
@@ -215,7 +216,10 @@ fn latency_returns_to_normal() {
 #[test]
 fn random_runs_have_no_anomalies() {
     let (first, count) = seeds();
-    let (mut batches, mut operations, mut faults, mut failed) = (0, 0, 0, Vec::new());
+    let mut batches = 0;
+    let mut operations = 0;
+    let mut faults = 0;
+    let mut failed = Vec::new();
     for seed in first..first + count {
         let history = std::panic::catch_unwind(|| run(seed, None)).unwrap_or_else(|_| panic!("seed {seed}"));
         batches += history.acknowledged();

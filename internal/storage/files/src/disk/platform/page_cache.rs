@@ -25,7 +25,8 @@ static LACKS_CACHESTAT: AtomicBool = AtomicBool::new(false);
 /// Whether the page cache has every page of a range, which must not be empty.
 pub(super) fn contains(file: BorrowedFd<'_>, range: Range<u64>) -> bool {
     let page = page_size() as u64;
-    let (first, end) = (range.start / page, range.end.div_ceil(page));
+    let first = range.start / page;
+    let end = range.end.div_ceil(page);
     match count_pages(file, first * page, (end - first) * page) {
         // On an overlay, the pages belong to the underlying file, and only a mapping leads to them.
         0 => (first..end)
@@ -40,7 +41,8 @@ fn count_pages(file: BorrowedFd<'_>, at: u64, len: u64) -> u64 {
     if !OptionalCall::Cachestat.is_allowed() || LACKS_CACHESTAT.load(Ordering::Relaxed) {
         return 0;
     }
-    let (range, mut counts) = ([at, len], [0_u64; 5]);
+    let range = [at, len];
+    let mut counts = [0_u64; 5];
     // SAFETY: the kernel reads two numbers from the first array, and writes five into the second.
     let result =
         unsafe { libc::syscall(SYS_CACHESTAT, file.as_raw_fd(), range.as_ptr(), counts.as_mut_ptr(), 0) };
@@ -55,7 +57,8 @@ fn are_resident(file: BorrowedFd<'_>, at: u64, pages: usize) -> bool {
     if !OptionalCall::Mincore.is_allowed() {
         return false;
     }
-    let (states, len) = (&mut [0_u8; MAPPED_PAGES][..pages], pages * page_size());
+    let states = &mut [0_u8; MAPPED_PAGES][..pages];
+    let len = pages * page_size();
     // SAFETY: the kernel chooses the address of the mapping, and nothing accesses it. `states` has a byte for each of its pages.
     let result = unsafe {
         let Ok(address) = mmap(ptr::null_mut(), len, ProtFlags::empty(), MapFlags::SHARED, file, at) else {
@@ -76,7 +79,8 @@ mod tests {
 
     #[test]
     fn both_calls_find_a_single_missing_page() {
-        let (file, page) = (tempfile::tempfile().unwrap(), page_size() as u64);
+        let file = tempfile::tempfile().unwrap();
+        let page = page_size() as u64;
         for number in [0, 1, 3] {
             file.write_all_at(&[1], number * page).unwrap();
         }

@@ -74,7 +74,9 @@ impl RemoteFiles {
         log_start: Offset,
         active: Offset,
     ) -> io::Result<Vec<(Offset, CatalogFile)>> {
-        let (disk, dir, mut short) = (files.disk().as_ref(), files.dir(id), Vec::new());
+        let disk = files.disk().as_ref();
+        let dir = files.dir(id);
+        let mut short = Vec::new();
         let rows =
             Vec::from_iter(self.catalog.files_of(Some(id))?.into_iter().filter_map(|row| match row.name {
                 FileName::Segment(_, base, Part::Log) if base <= active => Some((base, row)),

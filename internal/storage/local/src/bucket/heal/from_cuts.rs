@@ -128,8 +128,8 @@ impl<'a> Healer<'a> {
     }
 
     fn fail_or_give_up(&mut self, subject: &str, error: &io::Error) -> io::Result<()> {
-        let (what, may_pass) =
-            (format!("{subject}: {error}"), RemoteError::is_outage(error) || Stopping::is_cause_of(error));
+        let what = format!("{subject}: {error}");
+        let may_pass = RemoteError::is_outage(error) || Stopping::is_cause_of(error);
         if self.if_unhealed == IfUnhealed::Fail || may_pass {
             return Err(io::Error::other(what));
         }
@@ -179,7 +179,8 @@ impl<'a> Healer<'a> {
     }
 
     fn create_if_missing(&self, log: &LocalLog, segment: &Arc<Segment>) -> io::Result<()> {
-        let (files, _writing) = (&self.readers.files, log.write_lock());
+        let files = &self.readers.files;
+        let _writing = log.write_lock();
         let is_missing = files.of(segment, Part::Log).is_err_and(|error| error.kind() == ErrorKind::NotFound);
         if !is_missing || log.is_deleted() || log.view(|view| view.end_of(segment).is_none()) {
             return Ok(());
@@ -199,7 +200,8 @@ impl<'a> Healer<'a> {
     /// The position and the offset of the first batch that the copy of a `.log` file lacks.
     fn end_of_pieces(&self, name: FileName) -> io::Result<Option<(u64, Offset)>> {
         let Some(row) = self.remote.catalog.file(name)? else { return Ok(None) };
-        let (at, len) = (row.identity.last_batch, row.len);
+        let at = row.identity.last_batch;
+        let len = row.len;
         Ok(header_at(&*self.remote.open_copy(row), at)?.map(|last| match at + last.length as u64 {
             end if end <= len => (end, last.next_offset()),
             _ => (at, last.base_offset),
@@ -208,9 +210,11 @@ impl<'a> Healer<'a> {
 
     /// Batches that were sorted since the last base are in its sealed files, and not in its cuts.
     fn offer_sealed_copies(&mut self) -> io::Result<()> {
-        let (mut directories, mut files) = (BTreeMap::new(), HashMap::new());
+        let mut directories = BTreeMap::new();
+        let mut files = HashMap::new();
         for row in self.remote.catalog.files_of(None)? {
-            let (sequence, len) = (row.identity.generation, row.len);
+            let sequence = row.identity.generation;
+            let len = row.len;
             match (row.name, self.remote.open_copy(row)) {
                 (FileName::Sealed(number), file) => {
                     files.insert(
@@ -244,7 +248,8 @@ impl<'a> Healer<'a> {
 
     fn place(&mut self, log: &LocalLog, header: &BatchHeader, batch: &[u8]) -> io::Result<()> {
         // The lock keeps the batch in its file.
-        let (mut padding, offset) = (log.write_lock(), header.base_offset);
+        let mut padding = log.write_lock();
+        let offset = header.base_offset;
         let (location, segment, epoch) = log.view(|view| {
             let location = view.location(offset);
             (
@@ -278,7 +283,8 @@ impl<'a> Healer<'a> {
         header: &BatchHeader,
         batch: &[u8],
     ) -> io::Result<Option<FileName>> {
-        let (name, offset) = (|part| FileName::Segment(log.id(), segment.base(), part), header.base_offset);
+        let name = |part| FileName::Segment(log.id(), segment.base(), part);
+        let offset = header.base_offset;
         if header.is_control() && self.damaged.contains_key(&name(Part::TxnIndex)) {
             return Err(io::Error::other(format!("{} is damaged or missing", name(Part::TxnIndex))));
         }
@@ -286,7 +292,9 @@ impl<'a> Healer<'a> {
         let Some(gap) = gaps.into_iter().flatten().find(|gap| gap.offsets.contains(&offset)) else {
             return Ok(None);
         };
-        let (at, end, len) = (gap.bytes.start, gap.bytes.start + batch.len() as u64, segment.len());
+        let at = gap.bytes.start;
+        let end = gap.bytes.start + batch.len() as u64;
+        let len = segment.len();
         // A start takes a closed segment that is cut, or whose successor is missing, for a short one.
         let may_grow = gap.bytes.end == len
             && end <= i32::MAX as u64
@@ -298,7 +306,8 @@ impl<'a> Healer<'a> {
             return Err(io::Error::other(format!("its position in {} is unknown", name(Part::Log))));
         }
         overwrite(self.readers.files.of(segment, Part::Log)?.as_ref(), len, at, batch)?;
-        (gap.bytes, gap.offsets.start) = (end..end.max(gap.bytes.end), header.next_offset());
+        gap.bytes = end..end.max(gap.bytes.end);
+        gap.offsets.start = header.next_offset();
         if end > len {
             segment.extend(end, header.max_timestamp);
             self.extended.insert(name(Part::Log));
@@ -313,7 +322,8 @@ impl<'a> Healer<'a> {
         header: &BatchHeader,
         batch: &[u8],
     ) -> io::Result<Option<FileName>> {
-        let (disk, sealed) = (self.readers.files.disk(), &self.readers.files.sealed);
+        let disk = self.readers.files.disk();
+        let sealed = &self.readers.files.sealed;
         let listed =
             sealed.batches(log, unsorted, header.base_offset).next().ok_or(ErrorKind::NotFound)??;
         let file = sealed.get(listed.file).ok_or(ErrorKind::NotFound)?;

@@ -67,7 +67,8 @@ impl RemoteFiles {
         let Some(copied) = copied.filter(|header| header.sequence == sealed.sequence) else {
             return Ok(false);
         };
-        let (target, mut block) = (self.open_target(&row)?, vec![0; BLOCK]);
+        let target = self.open_target(&row)?;
+        let mut block = vec![0; BLOCK];
         target.on_disk.read_at(&mut block, 0)?;
         // A repair keeps the sequence, but not the salt.
         Ok(FileHeader::decode(&block).ok().is_none_or(|header| header == copied)
@@ -114,7 +115,8 @@ impl RemoteFiles {
 
     /// Creates the file if it is missing.
     pub(super) fn open_target(&self, row: &CatalogFile) -> io::Result<Target> {
-        let (disk, path) = (self.disk.local.as_ref(), self.path(row.name));
+        let disk = self.disk.local.as_ref();
+        let path = self.path(row.name);
         let modified = unless_missing(disk.modified(&path))?;
         let file = disk.open(
             &path,
@@ -132,7 +134,8 @@ impl RemoteFiles {
         target: &Target,
         log: Option<&LocalLog>,
     ) -> io::Result<bool> {
-        let (len, mut written) = (target.file.len()?, 0);
+        let len = target.file.len()?;
+        let mut written = 0;
         let mut write = |bytes: &[u8], at| {
             files.scheduler.pace(bytes.len(), Urgency::AWAITED);
             // The flusher writes the last block of the active segment again.
@@ -182,7 +185,8 @@ impl RemoteFiles {
     }
 
     fn has_piece(&self, files: &SegmentFiles, target: &Target, piece: &Piece) -> io::Result<bool> {
-        let (mut buffer, mut crc) = (vec![0; PIECE], 0);
+        let mut buffer = vec![0; PIECE];
+        let mut crc = 0;
         for done in (0..piece.len).step_by(PIECE) {
             self.signal.sleep(Duration::ZERO)?;
             files.scheduler.pace(PIECE, Urgency::AWAITED);

@@ -26,7 +26,8 @@ pub(super) fn find_gaps(
     offsets: Range<Offset>,
     known: Option<(u64, Offset)>,
 ) -> io::Result<Vec<Gap>> {
-    let (file, mut gaps) = (WithoutBadBlocks(file), Vec::<Gap>::new());
+    let file = WithoutBadBlocks(file);
+    let mut gaps = Vec::<Gap>::new();
     let mut add = |from: (u64, Offset), to: (u64, Offset)| {
         let middle = known
             .filter(|it| (from.0..=to.0).contains(&it.0) && (from.1..to.1).contains(&it.1))
@@ -38,7 +39,8 @@ pub(super) fn find_gaps(
             }
         }
     };
-    let (mut walk, mut from) = (Walk::new(&file, len, Some(offsets.start)), (0, offsets.start));
+    let mut walk = Walk::new(&file, len, Some(offsets.start));
+    let mut from = (0, offsets.start);
     while let Some(found) = walk.next()? {
         if let Found::Batch { at, header, fault: fault @ (None | Some(Fault::Crc)) } = found
             && (from.1..offsets.end).contains(&header.base_offset)

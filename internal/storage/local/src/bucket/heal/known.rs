@@ -81,7 +81,8 @@ impl RemoteFiles {
 }
 
 fn damaged_files(damage: &KnownDamage, log: LogId, base: Offset) -> Vec<DamagedFile> {
-    let (ranges, number) = (damage.ranges(), base.0.cast_unsigned());
+    let ranges = damage.ranges();
+    let number = base.0.cast_unsigned();
     let is_listed =
         |file: &DamagedFile| ranges.iter().any(|range| range.file == *file && range.suspect() == (log, base));
     if log != WAL_FILES {

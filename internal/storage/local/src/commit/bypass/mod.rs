@@ -213,7 +213,8 @@ impl Bypass {
         if !can_bypass(log) || self.is_paused() || !self.threads.grow() {
             return None;
         }
-        let (chunks, mut bytes) = (self.held.get_mut(&log.id())?, 0);
+        let chunks = self.held.get_mut(&log.id())?;
+        let mut bytes = 0;
         // Replay reads the outcome of a marker from the WAL, so a marker ends the run.
         let appends = chunks.iter().flat_map(|chunk| &chunk.appends).take(RUN_BATCHES).take_while(|it| {
             bytes += it.header.length;

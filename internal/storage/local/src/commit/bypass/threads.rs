@@ -77,7 +77,8 @@ impl BypassThreads {
     /// Starts another thread if the next run needs one. Returns whether there is any.
     pub(super) fn grow(&mut self) -> bool {
         if self.threads.len() < self.max.min(self.runs + 1) {
-            let (shared, writer) = (self.shared.clone(), (self.new_writer)());
+            let shared = self.shared.clone();
+            let writer = (self.new_writer)();
             self.threads
                 .extend(thread::Builder::new().name("bypass".into()).spawn(move || shared.serve(writer)));
         }
@@ -169,7 +170,8 @@ impl Run {
         let mut into = Chunk::new(Piece::standalone(count * HEADER_SIZE), Vec::with_capacity(count));
         for chunk in &mut self.chunks {
             for append in chunk.appends.drain(..chunk.appends.len().min(count)) {
-                let (at, header) = (into.appends.len() * HEADER_SIZE, &chunk.piece.as_slice()[append.at..]);
+                let at = into.appends.len() * HEADER_SIZE;
+                let header = &chunk.piece.as_slice()[append.at..];
                 into.piece.as_mut_slice()[at..][..HEADER_SIZE].copy_from_slice(&header[..HEADER_SIZE]);
                 into.appends.push(Append { at, ..append });
                 count -= 1;

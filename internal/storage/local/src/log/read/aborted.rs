@@ -76,7 +76,8 @@ fn failure(
     offset: Offset,
     error: &io::Error,
 ) -> ReadError {
-    let (bounds, name) = (log.bounds(), file_name(index.base, Part::TxnIndex));
+    let bounds = log.bounds();
+    let name = file_name(index.base, Part::TxnIndex);
     match damage_of(index, error) {
         _ if log.is_deleted() => ReadError::Deleted,
         _ if offset < bounds.log_start => ReadError::OutOfRange { offset, bounds },

@@ -130,7 +130,8 @@ impl Readers {
         if segment.is_remote() {
             return Ok(!segment.has_untimed());
         }
-        let (search, mut has_young) = (Search::new(self, log, segment)?, false);
+        let search = Search::new(self, log, segment)?;
+        let mut has_young = false;
         let walked = search.each_batch(None, Offset::ZERO, &mut |at, header| {
             let is_young = match header.lacks_max_timestamp() {
                 true => match greatest_in_batch(log, &read_at(&search.file, at, header)?, Offset::ZERO) {
@@ -197,7 +198,8 @@ impl Readers {
         if let Some(known) = segment.newest_timestamp() {
             return Ok(known);
         }
-        let (search, mut newest) = (Search::new(self, log, segment)?, TimestampMs::NONE);
+        let search = Search::new(self, log, segment)?;
+        let mut newest = TimestampMs::NONE;
         if !is_valid(search.indexed_newest().map(|time| newest = time))? {
             let walked = search.each_batch(None, Offset::ZERO, &mut |_, header| {
                 newest = newest.max(header.max_timestamp);
@@ -218,7 +220,8 @@ impl Readers {
     }
 
     fn find_at_or_after(&self, log: &LocalLog, time: TimestampMs) -> Attempt<Option<FoundRecord>> {
-        let (mut from, end) = (Offset::ZERO, log.bounds().high_watermark);
+        let mut from = Offset::ZERO;
+        let end = log.bounds().high_watermark;
         while from < end {
             let (segments, flushed_end);
             (from, segments, flushed_end) = segments_from(log, from);
@@ -261,7 +264,8 @@ impl Readers {
         if segment.is_remote() && !segment.has_untimed() {
             return Ok(());
         }
-        let (search, last) = (Search::new(self, log, &segment)?, end.plus(-1));
+        let search = Search::new(self, log, &segment)?;
+        let last = end.plus(-1);
         if search.time_entry(search.time_entries().saturating_sub(1)).is_ok_and(|entry| entry.1 == last) {
             return Ok(());
         }
@@ -306,7 +310,8 @@ impl Readers {
 
     /// The greatest timestamp in a segment that begins before the log start.
     fn greatest_from(&self, log: &LocalLog, segment: &Arc<Segment>, from: Offset) -> io::Result<TimestampMs> {
-        let (search, mut greatest) = (Search::new(self, log, segment)?, TimestampMs::NONE);
+        let search = Search::new(self, log, segment)?;
+        let mut greatest = TimestampMs::NONE;
         search.run(search.entry_before(from), from, &mut |at, header| {
             if header.base_offset >= from {
                 greatest = greatest.max(header.max_timestamp);
@@ -344,8 +349,8 @@ impl<'a> Search<'a> {
         let (len, end) =
             log.view(|view| (segment.len(), view.end_of(segment).filter(|end| *end > view.log_start)));
         let file = readers.open_log(segment)?;
-        let (offsets, times) =
-            (readers.index(segment, Part::Index)?, readers.index(segment, Part::TimeIndex)?);
+        let offsets = readers.index(segment, Part::Index)?;
+        let times = readers.index(segment, Part::TimeIndex)?;
         let link = readers.link.clone().filter(|_| readers.is_unrestricted() && segment.is_remote());
         Ok(Self { log, segment, file, offsets, times, len, end, link })
     }
@@ -369,7 +374,8 @@ impl<'a> Search<'a> {
             .starting_at(start.unwrap_or(0))
             .with_gaps(self.segment.has_gaps())
             .with_list(BatchList::new(base, self.segment.digest(), self.offsets.clone()));
-        let (mut next, mut is_damaged) = (base, false);
+        let mut next = base;
+        let mut is_damaged = false;
         // The batch of an index entry comes before the wanted one.
         self.announce(start.unwrap_or(0), if start.is_some() { 2 } else { 1 });
         loop {
@@ -546,7 +552,8 @@ fn find_unflushed(
 
 /// The greatest timestamp of the undeleted records that are in no segment. It skips those that move meanwhile.
 fn greatest_unflushed(readers: &Readers, log: &LocalLog) -> Attempt<TimestampMs> {
-    let (mut greatest, end) = (TimestampMs::NONE, log.bounds().high_watermark);
+    let mut greatest = TimestampMs::NONE;
+    let end = log.bounds().high_watermark;
     loop {
         let from = log.view(|view| view.log_start.max(view.flushed_end));
         let walked = log.unflushed(readers, from).try_for_each(|batch| {
@@ -608,7 +615,8 @@ fn open<T>(
     batch: &RecordBatch,
     mut search: impl FnMut(&mut Worker) -> Result<T, ConvertError>,
 ) -> Result<T, UnreadableBatch> {
-    let (workers, header) = (&log.readers.workers, batch.header());
+    let workers = &log.readers.workers;
+    let header = batch.header();
     let found = match header.compression() {
         Ok(Compression::None) => search(&mut workers.dedicated(0)),
         _ => workers.run_blocking(DECODER_BYTES, search),

@@ -48,7 +48,8 @@ impl LocalLog {
         if let Some(known) = segment.cached_times.get() {
             return *known;
         }
-        let (file, identity) = (&self.readers.times, self.identity_of(segment)?);
+        let file = &self.readers.times;
+        let identity = self.identity_of(segment)?;
         let times = file
             .get(&identity)
             .or_else(|| read().inspect(|&times| file.add(&TimesEntry { segment: identity, times })));
@@ -57,7 +58,9 @@ impl LocalLog {
 
     /// `None` if the segment is the last one, or has left the log.
     fn identity_of(&self, segment: &Arc<Segment>) -> Option<SegmentIdentity> {
-        let (log, base, files) = (segment.log(), segment.base(), &self.readers.files);
+        let log = segment.log();
+        let base = segment.base();
+        let files = &self.readers.files;
         let (end, epoch) = self.view(|view| {
             view.segments.last().filter(|last| last.base() > base)?;
             let end = view.end_of(segment)?;

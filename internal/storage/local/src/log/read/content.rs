@@ -141,9 +141,11 @@ impl BatchChecker<'_> {
         mut next: Offset,
         bytes: &mut [u8],
     ) -> io::Result<(usize, Option<&'static str>)> {
-        let (mut good, mut unchanged_from) = (0, at);
+        let mut good = 0;
+        let mut unchanged_from = at;
         let fault = loop {
-            let (rest, position) = (&mut bytes[good..], at + good as u64);
+            let rest = &mut bytes[good..];
+            let position = at + good as u64;
             let Ok(header) = BatchHeader::parse(rest) else {
                 break (rest.len() >= HEADER_SIZE).then_some("a batch header is invalid");
             };
@@ -159,7 +161,8 @@ impl BatchChecker<'_> {
                 self.file.segment.checked().add(unchanged_from, position, next);
                 unchanged_from = position + header.length as u64;
             }
-            (good, next) = (good + header.length, header.next_offset());
+            good += header.length;
+            next = header.next_offset();
         };
         self.file.segment.checked().add(unchanged_from, at + good as u64, next);
         if fault.is_some() {

@@ -107,7 +107,8 @@ impl LocalLog {
     }
 
     fn read_verified(&self, segment: &Arc<Segment>, offset: Offset) -> Result<Vec<u8>, SegmentError> {
-        let (readers, len) = (&self.readers, segment.len());
+        let readers = &self.readers;
+        let len = segment.len();
         let mut file = readers.open_log(segment)?;
         file.set_urgency(Urgency::CATCH_UP);
         let index = readers.index(segment, Part::Index)?;
@@ -130,12 +131,14 @@ impl LocalLog {
 
 /// Cuts off the batches after the range. `Moved` unless the first batch begins the range.
 fn batches_in(offsets: &Range<Offset>, mut bytes: Vec<u8>) -> Attempt<CopyRead, ReadError> {
-    let (mut len, mut next) = (0, offsets.start);
+    let mut len = 0;
+    let mut next = offsets.start;
     for (header, _) in whole_batches(&bytes) {
         if next >= offsets.end || header.base_offset != next {
             break;
         }
-        (len, next) = (len + header.length, header.next_offset());
+        len += header.length;
+        next = header.next_offset();
     }
     bytes.truncate(len);
     (len > 0).then_some(CopyRead::Batches { bytes, next }).ok_or(AttemptError::Moved)

@@ -71,7 +71,8 @@ impl LocalLog {
 impl Readers {
     /// Starts a reader thread.
     pub(crate) fn spawn(self: &Arc<Self>, number: usize, faults: &Faults) -> io::Result<JoinHandle<()>> {
-        let (readers, others) = (self.clone(), self.clone());
+        let readers = self.clone();
+        let others = self.clone();
         faults.spawn(&format!("reader-{number}"), move || readers.run(), move || others.abandon())
     }
 
@@ -114,7 +115,8 @@ impl Readers {
     }
 
     pub(crate) fn rebuild(&self, segment: &Arc<Segment>, settings: &LogSettings) {
-        let (log, base) = (segment.log(), segment.base());
+        let log = segment.log();
+        let base = segment.base();
         let Some(_names) = segment.hold_names().filter(|_| !segment.is_remote()) else { return };
         match self.open_log(segment).and_then(|file| rebuild_closed(&self.files, segment, &file, settings)) {
             Ok(rebuilt) => {
@@ -237,7 +239,8 @@ impl Readers {
                 Some(Location::Sealed(_)) => Ok(Lookup::Wal),
                 Some(Location::Tail(first)) => Ok(from_tail(view, first, *request, bounds)),
                 Some(Location::Segment(at)) => {
-                    let (segment, end) = (view.segments[at].clone(), view.segment_end(at));
+                    let segment = view.segments[at].clone();
+                    let end = view.segment_end(at);
                     // Some clients handle empty batches badly, so they get one only if nothing else follows.
                     let (end, len) = match segment.cleaned() {
                         Some(it) if request.offset < it.records_end && it.records_end < end => {

@@ -49,7 +49,8 @@ impl LargeBatches {
         read_at: &dyn Fn(&mut [u8], u64) -> io::Result<usize>,
     ) -> Option<Bytes> {
         let crcs = self.0.lock().iter().find(|it| it.0 == id)?.1.clone();
-        let (first, end) = (part.start.checked_sub(HEADER_SIZE)? / CHUNK_BYTES, part.end.min(id.len));
+        let first = part.start.checked_sub(HEADER_SIZE)? / CHUNK_BYTES;
+        let end = part.end.min(id.len);
         let from = HEADER_SIZE + first * CHUNK_BYTES;
         let mut bytes = vec![0; end.checked_sub(from)?.next_multiple_of(CHUNK_BYTES).min(id.len - from)];
         let is_intact = read_at(&mut bytes, from as u64).ok()? == bytes.len()

@@ -150,17 +150,20 @@ mod tests {
     /// Reads 100 bytes, and asks for a window of 200.
     fn read(windows: &mut Windows, segment: &Arc<Segment>, at: u64, read_at: Duration) -> bool {
         windows.leave(segment, at..at + 100);
-        let (segment, unloaded) = (Arc::downgrade(segment), Some((start(at), Epochs::default())));
+        let segment = Arc::downgrade(segment);
+        let unloaded = Some((start(at), Epochs::default()));
         windows.add(Window { segment, range: at + 100..at + 300, read_at, unloaded })
     }
 
     #[test]
     fn each_consumer_of_a_segment_has_a_window_that_moves_with_it() {
-        let (mut windows, segment) = (Windows::new(400), segment());
+        let mut windows = Windows::new(400);
+        let segment = segment();
         for at in [0, 5000, 90, 5100, 190] {
             assert!(read(&mut windows, &segment, at, Duration::ZERO));
         }
-        let (older, newer) = (windows.next_work().unwrap(), windows.next_work().unwrap());
+        let older = windows.next_work().unwrap();
+        let newer = windows.next_work().unwrap();
         assert_eq!([(older.from.at, older.until), (newer.from.at, newer.until)], [(5100, 5400), (190, 490)]);
         windows.go_on(ReadAhead { from: start(5400), ..older });
         assert!(windows.next_work().is_none(), "the older window is loaded");
@@ -170,7 +173,8 @@ mod tests {
 
     #[test]
     fn a_window_beyond_the_limit_waits_until_an_abandoned_one_expires() {
-        let (mut windows, segments) = (Windows::new(400), [segment(), segment(), segment()]);
+        let mut windows = Windows::new(400);
+        let segments = [segment(), segment(), segment()];
         let mut sweep = |at, segments: &[Arc<Segment>], now| {
             Vec::from_iter(segments.iter().map(|segment| read(&mut windows, segment, at, now)))
         };

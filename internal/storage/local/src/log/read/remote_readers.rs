@@ -87,7 +87,8 @@ impl Readers {
         let small =
             Self { files: Arc::new(segments_only), remote_read_max: SMALL_READ_BYTES, ..large.clone() };
         let memory_bytes = memory_bytes.clamp(LARGE_COST + SMALL_COST, LARGE_READS_MAX * LARGE_COST);
-        let (untaken, faults) = (Untaken::new(memory_bytes / 2), faults.clone());
+        let untaken = Untaken::new(memory_bytes / 2);
+        let faults = faults.clone();
         self.queue.lock().remote.threads = 1;
         Arc::new(RemoteThreads { small, large, memory_bytes, untaken, faults }).spawn()
     }
@@ -135,7 +136,9 @@ impl Readers {
 
     /// `end` is the offset after the segment.
     fn prepare(&self, segment: &Arc<Segment>, end: Offset, request: ReadRequest) -> Result<(), SegmentError> {
-        let (file, index, len) = (self.open_log(segment)?, self.index(segment, Part::Index)?, segment.len());
+        let file = self.open_log(segment)?;
+        let index = self.index(segment, Part::Index)?;
+        let len = segment.len();
         let seek = |offset| {
             if let Some(found) = self.sought(segment, offset, len) {
                 return Ok(found.at);
@@ -160,7 +163,8 @@ impl Readers {
 
 impl RemoteThreads {
     fn spawn(self: &Arc<Self>) -> io::Result<JoinHandle<()>> {
-        let (this, others) = (self.clone(), self.large.clone());
+        let this = self.clone();
+        let others = self.large.clone();
         self.faults.spawn("remote-reader", move || this.run(), move || others.abandon())
     }
 
@@ -196,7 +200,8 @@ impl RemoteThreads {
     /// Waits until the first request may run. `None` after the stop.
     fn next_request(&self) -> Option<(Request, usize)> {
         self.untaken.pause_thread();
-        let (mut queue, wake) = (self.large.queue.lock(), &self.large.wake_remote);
+        let mut queue = self.large.queue.lock();
+        let wake = &self.large.wake_remote;
         loop {
             let remote = &mut queue.remote;
             let free_bytes = self.memory_bytes - remote.running_bytes;

@@ -136,7 +136,8 @@ impl Readers {
         if offset <= segment.base() {
             return Ok((0, segment.base()));
         }
-        let (log, index) = (&self.open_log(segment)?, self.index(segment, Part::Index)?);
+        let log = &self.open_log(segment)?;
+        let index = self.index(segment, Part::Index)?;
         let found = Seek::waiting(log, index.as_ref()).seek(offset, len)?;
         Ok((found.at, found.header.base_offset))
     }
@@ -148,7 +149,8 @@ impl Readers {
         skip: u64,
         len: usize,
     ) -> Attempt<Bytes, ReadError> {
-        let (segment, mut offset) = (&origin.segment, origin.base);
+        let segment = &origin.segment;
+        let mut offset = origin.base;
         let from = origin.at.saturating_add(skip);
         let to = segment.len().min(from.saturating_add(len as u64));
         if from >= to {
@@ -194,7 +196,8 @@ impl Readers {
             if at + header.length as u64 > start {
                 break header;
             }
-            (at, *offset) = (at + header.length as u64, header.next_offset());
+            at += header.length as u64;
+            *offset = header.next_offset();
         };
         // The read of the header has checked the batch. Another check would download all of it for each part.
         if self.may_wait_for_bucket()
@@ -260,7 +263,8 @@ fn from_unflushed(
     for batch in log.unflushed(readers, offset) {
         let batch = batch?;
         if skip < batch.len.into() {
-            let (at, end) = (skip as usize, len.saturating_add(skip as usize));
+            let at = skip as usize;
+            let end = len.saturating_add(skip as usize);
             if batch.len as usize > LARGE_BATCH {
                 return from_large_unflushed(readers, log, batch.base, at..end);
             }
@@ -289,7 +293,8 @@ fn from_large_unflushed(
         return Ok(copy_part(batch));
     }
     let read_at = |buf: &mut [u8], skip: u64| {
-        let (file, at) = (open_cached(files, &entry.wal)?, entry.at + skip);
+        let file = open_cached(files, &entry.wal)?;
+        let at = entry.at + skip;
         load(&files.scheduler, Urgency::AWAITED, file.as_ref(), &mut iter::once(at..at + buf.len() as u64))?;
         file.read_at(buf, at)
     };

@@ -139,7 +139,8 @@ impl<'a> Seek<'a> {
         len: u64,
     ) -> Result<FoundBatch, SegmentError> {
         // No batch matches this entry. Either the entry is wrong, or the batch is damaged.
-        let (mut number, mut step) = (before, 1);
+        let mut number = before;
+        let mut step = 1;
         while broken.at_once && number > 0 {
             number = number.saturating_sub(step);
             step *= 2;
@@ -205,7 +206,8 @@ impl<'a> Seek<'a> {
     /// it.
     fn next_by_header(&self, at: u64, wanted: Offset, len: u64) -> Result<Option<Offset>, SegmentError> {
         let Some(damaged) = self.header(at, len)? else { return Ok(None) };
-        let (next_at, next) = (at + damaged.length as u64, damaged.next_offset());
+        let next_at = at + damaged.length as u64;
+        let next = damaged.next_offset();
         if next_at >= len || next <= wanted {
             return Ok(None);
         }
@@ -240,7 +242,9 @@ impl<'a> Seek<'a> {
         let first = self.last_entry_of(number)?;
         let start = first.map_or(0, |(_, position)| position);
         let has_gaps = self.log.segment.has_gaps();
-        let (mut at, mut last, mut skipped) = (start, start, None);
+        let mut at = start;
+        let mut last = start;
+        let mut skipped = None;
         let mut walk = Walk::headers(self.log, start, len).waiting(self.may_wait);
         loop {
             let expected = skipped.as_ref().map(BatchHeader::next_offset);

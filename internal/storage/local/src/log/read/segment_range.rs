@@ -137,9 +137,11 @@ impl Readers {
 
 /// Removes an incomplete last batch, and returns the offset after the whole batches.
 fn keep_whole_batches(bytes: &mut Vec<u8>) -> Option<Offset> {
-    let (mut len, mut next) = (0, None);
+    let mut len = 0;
+    let mut next = None;
     for (header, _) in whole_batches(bytes) {
-        (len, next) = (len + header.length, Some(header.next_offset()));
+        len += header.length;
+        next = Some(header.next_offset());
     }
     bytes.truncate(len);
     next

@@ -39,7 +39,8 @@ pub(super) fn read(readers: &Readers, log: &LocalLog, request: ReadRequest) -> A
     let tail_start = log.view(LogView::tail_start);
     let mut run = log.unflushed_run(readers, request.offset, request.max_bytes.min(COPY_MAX))?;
     run.retain(|entry| entry.base < request.end);
-    let (bounds, origin) = (log.bounds(), request.offset.into());
+    let bounds = log.bounds();
+    let origin = request.offset.into();
     if run.first().is_none_or(|first| first.len as usize > request.max_bytes && !request.at_least_one) {
         return nothing();
     }

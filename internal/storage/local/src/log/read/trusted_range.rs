@@ -32,7 +32,8 @@ impl Readers {
         range: Range<u64>,
         permit: OwnedSemaphorePermit,
     ) -> FileRange {
-        let (at, len) = (range.start, u32::try_from(range.end - range.start).unwrap_or(u32::MAX));
+        let at = range.start;
+        let len = u32::try_from(range.end - range.start).unwrap_or(u32::MAX);
         let trusted = TrustedRange {
             segment: file.segment.clone(),
             file: file.inner.clone(),
@@ -65,7 +66,8 @@ impl DiskFile for TrustedRange {
     }
 
     fn as_fd(&self) -> Option<BorrowedFd<'_>> {
-        let (now, mut cached_at) = (self.clock.monotonic(), self.cached_at.lock());
+        let now = self.clock.monotonic();
+        let mut cached_at = self.cached_at.lock();
         if now >= *cached_at + ANSWER_TIME {
             // Another reader forgets the check before it loads evicted pages, so the cache is asked first.
             let is_trusted = is_cached(self.file.as_ref(), self.range.clone())

@@ -36,7 +36,8 @@ impl LocalLog {
         readers: &Readers,
         mut offset: Offset,
     ) -> impl Iterator<Item = Attempt<SealedBatch>> {
-        let (end, mut sealed) = (self.bounds().high_watermark, None);
+        let end = self.bounds().high_watermark;
+        let mut sealed = None;
         iter::from_fn(move || {
             let batch = (offset < end).then(|| self.unflushed_at(readers, offset, &mut sealed))?;
             offset = batch.as_ref().map_or(end, |batch| batch.next);
@@ -51,7 +52,8 @@ impl LocalLog {
         offset: Offset,
         max_bytes: usize,
     ) -> Attempt<Vec<TailEntry>> {
-        let (mut files, mut previous) = (0, None);
+        let mut files = 0;
+        let mut previous = None;
         let mut fits = |file: u64| {
             files += usize::from(previous.replace(file) != Some(file));
             files <= readers.run_files

@@ -50,7 +50,8 @@ impl Readers {
             return Ok(found);
         };
         lens[0] = lens[0].min(batches.len()?);
-        let (mut files, mut needs_rebuild) = ([batches.clone(), batches.clone(), batches], false);
+        let mut files = [batches.clone(), batches.clone(), batches];
+        let mut needs_rebuild = false;
         for (at, part) in [(1, Part::Index), (2, Part::TimeIndex)] {
             match unless_missing(open(part))? {
                 Some(index) if index.len()? >= lens[at] => files[at] = index,
@@ -68,7 +69,8 @@ impl Readers {
                 None => note(Part::Cleaned, base..end, LOST_CLEANED.into()),
             }
         }
-        let (is_cleaned, interval) = (segment.has_gaps(), log.settings().index_interval_bytes.into());
+        let is_cleaned = segment.has_gaps();
+        let interval = log.settings().index_interval_bytes.into();
         let mut is_damaged = false;
         let whole =
             SegmentToVerify { base, end: Some(end), is_closed, is_cleaned, digest, files, lens, interval };
@@ -104,7 +106,8 @@ impl Readers {
 
     /// The first offset from `offset` on that a consumer can seek to. Behind a damaged header, only an index entry leads to a batch.
     fn first_reachable(&self, segment: &Arc<Segment>, offset: Offset) -> io::Result<Option<Offset>> {
-        let (file, index) = (self.open_log(segment)?, self.index(segment, Part::Index)?);
+        let file = self.open_log(segment)?;
+        let index = self.index(segment, Part::Index)?;
         let seek = Seek::waiting(&file, index.as_ref());
         let found = match seek.seek(offset, segment.len()) {
             // A damaged header may claim the offsets of later batches.

@@ -19,7 +19,8 @@ const STEPS_MAX: usize = 8;
 impl Readers {
     /// Counts the run that a consumer is about to read, and loads those of its files that are wanted. May shorten the run.
     pub(super) fn load_wanted_files(&self, log: LogId, run: &mut Vec<TailEntry>) {
-        let (mut steps, mut batches) = (0, 0);
+        let mut steps = 0;
+        let mut batches = 0;
         for group in by_file(run) {
             batches += group.len();
             steps += if group[0].bytes.is_none() { self.load_if_wanted(log, group) } else { 0 };
@@ -39,7 +40,8 @@ impl Readers {
 
     /// Counts batches of one file, and returns how many steps of it were loaded.
     fn load_if_wanted(&self, log: LogId, group: &[TailEntry]) -> usize {
-        let (wal, bytes) = (&group[0].wal, group.iter().map(|entry| u64::from(entry.len)).sum());
+        let wal = &group[0].wal;
+        let bytes = group.iter().map(|entry| u64::from(entry.len)).sum();
         let sequence = wal.header.sequence;
         if self.demand.lock().note(log, sequence, wal.header.file_len, bytes) {
             let later = sequence.saturating_add(self.run_files as u64);

@@ -32,7 +32,9 @@ pub(crate) fn open_run(
     batches: &mut dyn Iterator<Item = io::Result<SealedBatch>>,
     max_bytes: usize,
 ) -> io::Result<Vec<TailEntry>> {
-    let (mut run, mut bytes, mut files_left) = (Vec::<TailEntry>::new(), 0, files.at_once_max());
+    let mut run = Vec::<TailEntry>::new();
+    let mut bytes = 0;
+    let mut files_left = files.at_once_max();
     while files_left > 0
         && let Some(batch) = batches.next()
     {
@@ -174,13 +176,16 @@ impl RunCopy {
     fn add_group(&mut self, files: &SegmentFiles, group: &[TailEntry]) -> io::Result<()> {
         if let Some(bytes) = &group[0].bytes {
             self.bytes[self.len..][..bytes.len()].copy_from_slice(bytes);
-            (self.len, self.count) = (self.len + bytes.len(), self.count + 1);
+            self.len += bytes.len();
+            self.count += 1;
             return Ok(());
         }
-        let (file, mut window) = (open_cached(files, &group[0].wal)?, Vec::new());
+        let file = open_cached(files, &group[0].wal)?;
+        let mut window = Vec::new();
         // For small batches, a second copy is cheaper than a call for each.
         for stretch in stretches(group, BLOCK as u32) {
-            let (Range { start, end }, has_window) = (range_of(stretch), stretch.len() > 1);
+            let Range { start, end } = range_of(stretch);
+            let has_window = stretch.len() > 1;
             if has_window {
                 window.resize((end - start) as usize, 0);
                 file.read_at(&mut window, start)?;
@@ -193,7 +198,8 @@ impl RunCopy {
                     file.read_at(batch, start)?;
                 }
                 check(batch, entry)?;
-                (self.len, self.count) = (self.len + batch.len(), self.count + 1);
+                self.len += batch.len();
+                self.count += 1;
             }
         }
         Ok(())

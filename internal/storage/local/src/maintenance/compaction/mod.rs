@@ -137,9 +137,11 @@ impl Cleaner {
     /// Runs until it is told to stop, or until the store fails. Each pass gives each of its logs one round.
     pub(crate) fn run(mut self) {
         system().lower_priority();
-        let (mut pause, team) = (Duration::MAX, self.team.clone());
+        let mut pause = Duration::MAX;
+        let team = self.team.clone();
         while let Some(pace) = self.pacer.pause(pause) {
-            (pause, self.pass_began) = (Duration::MAX, self.time.monotonic());
+            pause = Duration::MAX;
+            self.pass_began = self.time.monotonic();
             let mut logs =
                 Vec::from_iter(self.logs.lock().values().filter(|log| log.is_compacted()).cloned());
             self.tombstones = logs.iter().filter_map(|log| self.tombstones.remove_entry(&log.id())).collect();

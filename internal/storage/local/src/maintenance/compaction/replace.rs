@@ -89,7 +89,8 @@ impl Cleaner {
         new: Segment,
     ) -> io::Result<()> {
         let log = lease.log();
-        let (Self { files, queues, .. }, base) = (self, new.base());
+        let Self { files, queues, .. } = self;
+        let base = new.base();
         old.iter().zip(&open).for_each(|(segment, parts)| segment.retire(parts.clone()));
         swap::move_in(files, log.id(), base)?;
         log.state.replace(lease, &log.write_lock(), old.len(), new);

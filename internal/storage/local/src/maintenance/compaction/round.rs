@@ -71,7 +71,8 @@ impl Cleaner {
         let loan = self.borrow(keys.bytes() + BUFFER_BYTES)?;
         let mut filter = RecordFilter::new(&self.readers.workers, BUFFER_BYTES);
         for closed in &plan.segments {
-            let (start, base) = (dirty.start, closed.segment.base());
+            let start = dirty.start;
+            let base = closed.segment.base();
             if keys.wants(base..closed.end)
                 && let Err(error) = self.map_keys(log, closed, plan.kind, &mut keys, &mut filter)
             {
@@ -90,7 +91,8 @@ impl Cleaner {
         if kind == RoundKind::AroundUnreadable {
             segments = self.without_damaged(log, segments)?;
         }
-        let (bytes_before, mut bytes_after) = (segments.iter().map(|it| it.segment.len()).sum::<u64>(), 0);
+        let bytes_before = segments.iter().map(|it| it.segment.len()).sum::<u64>();
+        let mut bytes_after = 0;
         let last = log.bounds().high_watermark.plus(-1);
         let rules = CompactionRules::new(keys, filter, now, compaction.delete_retention, last);
         let mut rewrite =
@@ -191,7 +193,9 @@ impl Rewrite<'_> {
     fn write(&mut self, base: Offset) -> Result<Replacement, CleanError> {
         let settings = &self.settings;
         let mut output = Output::create(self.cleaner, self.log.id(), base, settings)?;
-        let (mut old, mut cleaned, mut epoch) = (Vec::new(), Cleaned::unknown(base, base), LeaderEpoch(0));
+        let mut old = Vec::new();
+        let mut cleaned = Cleaned::unknown(base, base);
+        let mut epoch = LeaderEpoch(0);
         let period = |it: &Closed| {
             let retention = settings.retention_age?;
             Some(retention_period(self.cleaner.readers.segment_time(self.log, &it.segment).ok()?, retention))
@@ -227,7 +231,8 @@ impl Rewrite<'_> {
                 (_, Some(before)) if cleaned.clean_end == cleaned.end => before.clean_end,
                 _ => cleaned.clean_end,
             };
-            (cleaned.end, epoch) = (closed.end, source.epoch);
+            cleaned.end = closed.end;
+            epoch = source.epoch;
             cleaned.time = cleaned.time.max(self.cleaner.readers.segment_time(self.log, &closed.segment)?);
             old.push(closed.segment.clone());
         }

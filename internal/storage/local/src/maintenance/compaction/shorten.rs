@@ -30,7 +30,8 @@ impl Cleaner {
     }
 
     fn first_kept(&self, log: &LocalLog, segment: &Arc<Segment>, kept_bytes: u64) -> io::Result<Cut> {
-        let (file, wanted) = (self.readers.open_log(segment)?, segment.len().saturating_sub(kept_bytes));
+        let file = self.readers.open_log(segment)?;
+        let wanted = segment.len().saturating_sub(kept_bytes);
         let start = log.bounds().log_start;
         let from = self.indexed_before(segment, Offset(i64::MAX), wanted);
         let from = from.max(self.indexed_before(segment, start, segment.len())).unwrap_or(0);
@@ -48,7 +49,8 @@ impl Cleaner {
     /// The position of the last indexed batch that ends at `offset` or earlier, and begins before `limit`. `None` if the index
     /// is of no use.
     pub(crate) fn indexed_before(&self, segment: &Arc<Segment>, offset: Offset, limit: u64) -> Option<u64> {
-        let (index, mut entry) = (self.files.of(segment, Part::Index).ok()?, [0; OFFSET_ENTRY]);
+        let index = self.files.of(segment, Part::Index).ok()?;
+        let mut entry = [0; OFFSET_ENTRY];
         let file = self.readers.open_log(segment).ok()?;
         let read = |buf: &mut [u8], at| index.read_at(buf, at);
         let count = entries_before(read, segment.index_len(), segment.base(), offset, limit).ok()?;
@@ -83,7 +85,8 @@ impl Cleaner {
     }
 
     fn copy_end(&self, log: &LocalLog, closed: &Closed, cut: Cut) -> Result<Segment, CleanError> {
-        let (settings, base) = (log.settings(), closed.segment.base());
+        let settings = log.settings();
+        let base = closed.segment.base();
         let mut cleaned = Cleaned {
             records_end: base,
             time: self.readers.segment_time(log, &closed.segment)?,

@@ -79,7 +79,9 @@ impl<'a> Source<'a> {
     /// Avoids reading the deleted batches before a cut, unless the digest needs them. Call it before the first read.
     pub(super) fn skip_to(&mut self, cut: Cut) {
         if self.closed.segment.digest().is_none() || self.closed.segment.hole_len() > 0 {
-            (self.at, self.next, self.digest) = (cut.at, cut.offset, None);
+            self.at = cut.at;
+            self.next = cut.offset;
+            self.digest = None;
         }
     }
 
@@ -107,7 +109,8 @@ impl<'a> Source<'a> {
 
     /// Whether the batch at a cut has records before the log start.
     pub(super) fn has_deleted_at(mut self, cut: Cut) -> Result<bool, CleanError> {
-        (self.at, self.next) = (cut.at, cut.offset);
+        self.at = cut.at;
+        self.next = cut.offset;
         let batch = self.read()?;
         let kept = self.undeleted(&batch).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
         Ok(kept.map_or(0, |it| it.header().record_count) < batch.header().record_count)
@@ -148,8 +151,9 @@ impl<'a> Source<'a> {
         if let Some(digest) = &mut self.digest {
             digest.add(self.closed.segment.base(), self.at, &header);
         }
-        (self.at, self.next, self.epoch) =
-            (self.at + header.length as u64, header.next_offset(), header.leader_epoch);
+        self.at += header.length as u64;
+        self.next = header.next_offset();
+        self.epoch = header.leader_epoch;
         Ok(batch)
     }
 
@@ -187,7 +191,9 @@ impl<'a> Source<'a> {
 
     fn damaged(&self, what: &dyn Display) -> CleanError {
         self.file.suspect();
-        let (name, log, at) = (file_name(self.closed.segment.base(), Part::Log), self.log.id(), self.at);
+        let name = file_name(self.closed.segment.base(), Part::Log);
+        let log = self.log.id();
+        let at = self.at;
         CleanError::Io(io::Error::new(
             ErrorKind::InvalidData,
             format!("{name} of log {log} is damaged at position {at}: {what}; run `ottla storage check`"),

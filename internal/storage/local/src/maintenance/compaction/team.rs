@@ -54,7 +54,8 @@ impl CleanerTeam {
     /// Waits for the memory of a round. A cleaner that works alone gets all of it, and several get equal shares.
     pub(super) fn share(&self) -> MemoryShare<'_> {
         // One thread's buffers are not part of the memory for keys.
-        let (all, mut usage) = (self.map_bytes + BUFFER_BYTES, self.usage.lock());
+        let all = self.map_bytes + BUFFER_BYTES;
+        let mut usage = self.usage.lock();
         usage.cleaners += 1;
         self.returned.wait_while(&mut usage, |usage| usage.bytes + all / usage.cleaners > all);
         let bytes = all / usage.cleaners;

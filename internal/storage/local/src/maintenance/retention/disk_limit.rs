@@ -127,11 +127,13 @@ impl DiskLimit {
     ) -> io::Result<Vec<ExpendableLog>> {
         // The oldest segment may belong to a topic that the broker has not opened yet.
         let knows_all = all.iter().all(|log| log.is_deleted() || log.has_settings());
-        let (mut bytes, sealed) = (LogBytes::default(), &self.files.sealed);
+        let mut bytes = LogBytes::default();
+        let sealed = &self.files.sealed;
         if let Ok(listed) = own_bytes_beside_segments(&self.files) {
             self.beside_segments = listed.saturating_sub(removals.sealed_bytes());
         }
-        let (sealing, sealed_files) = (sealed.sealing.lock(), sealed.list());
+        let sealing = sealed.sealing.lock();
+        let sealed_files = sealed.list();
         let logs = Vec::from_iter(all.iter().filter(|log| bytes.add(log)).cloned());
         let (unneeded, dead) = bytes.dead_in(&sealed_files, &sealed.space);
         // The temporary bytes can grow or shrink while the disk is asked.
@@ -198,7 +200,8 @@ impl DiskLimit {
         if plan.passes_transactions {
             logs.retain(|log| !oldest.waits_for_transaction(log));
         }
-        let (available, mut freed) = (logs.iter().map(|log| log.bytes).sum::<u64>(), 0);
+        let available = logs.iter().map(|log| log.bytes).sum::<u64>();
+        let mut freed = 0;
         oldest.choose(&mut logs, plan.needed_bytes(), |more, held_bytes| {
             let goes = plan.deletes(more, freed, available.saturating_sub(held_bytes));
             freed += if goes { more } else { 0 };
@@ -222,7 +225,8 @@ impl DiskLimit {
     fn report(&self, held: u64, limit: u64, raised: u64) {
         let excess = held.saturating_sub(limit);
         let case = || {
-            let (mib, percent) = (excess.div_ceil(1 << 20), self.percent);
+            let mib = excess.div_ceil(1 << 20);
+            let percent = self.percent;
             let cause = match held <= raised {
                 true => {
                     ", because other files have grown; within an hour, the broker deletes records for them"

@@ -121,9 +121,11 @@ impl Retention {
             .limit_tiered_growth(TieredGrowth { step_bytes: plan.step_bytes, segment_bytes });
 
         let mut excess = plan.excess;
-        let (mut waiting, mut result) = (Waiting::default(), Ok(()));
+        let mut waiting = Waiting::default();
+        let mut result = Ok(());
         for Candidate { log, segment, exceeds_local_retention, .. } in self.candidates(&logs) {
-            let (bytes, is_due) = (disk_bytes(&segment), exceeds_local_retention || excess > 0);
+            let bytes = disk_bytes(&segment);
+            let is_due = exceeds_local_retention || excess > 0;
             let evicted = match (segment.is_copied(), is_due && !self.queues.retention.is_stopped()) {
                 (true, true) => {
                     eviction.remote.evict(&files, &self.queues.removals, log, slice::from_ref(&segment))
@@ -162,7 +164,8 @@ impl Retention {
                 log.view(|view| Some((view.active?.len, log, view.segments.last()?.clone())))
             }));
         active.sort_by_key(|(len, ..)| Reverse(*len));
-        let (mut bytes, mut segment_bytes) = (active.iter().map(|(len, ..)| len).sum::<u64>(), bytes_max / 2);
+        let mut bytes = active.iter().map(|(len, ..)| len).sum::<u64>();
+        let mut segment_bytes = bytes_max / 2;
         for (len, log, segment) in active {
             if bytes <= bytes_max || len < URGENT_BYTES_MIN {
                 break;
@@ -180,7 +183,8 @@ impl Retention {
     fn candidates<'a>(&self, logs: &'a [Arc<LocalLog>]) -> Vec<Candidate<'a>> {
         let mut candidates = Vec::new();
         for log in logs {
-            let (mut later_bytes, mut time) = (log.local_size(), TimestampMs::NONE);
+            let mut later_bytes = log.local_size();
+            let mut time = TimestampMs::NONE;
             let closed = log.view(|view| {
                 let kept = view.segments.windows(2).filter(|pair| pair[1].base() > view.log_start);
                 Vec::from_iter(
@@ -208,7 +212,8 @@ impl Retention {
 
     /// The time of a segment's newest record. If that is unknown or lies in the future, the time of its last write counts.
     fn time_of(&self, log: &LocalLog, segment: &Arc<Segment>) -> TimestampMs {
-        let (files, now) = (&self.cleaner.files, self.time.wall());
+        let files = &self.cleaner.files;
+        let now = self.time.wall();
         let written_at = || files.disk().modified(&files.path(log.id(), segment.base(), Part::Log)).ok();
         self.readers
             .segment_time(log, segment)

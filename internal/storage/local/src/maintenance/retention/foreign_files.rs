@@ -37,7 +37,8 @@ impl ForeignFiles {
         is_above_limit: bool,
         now: Duration,
     ) -> u64 {
-        let (disk, path) = (files.disk().as_ref(), files.data_dir().join(FOREIGN_BYTES_FILE));
+        let disk = files.disk().as_ref();
+        let path = files.data_dir().join(FOREIGN_BYTES_FILE);
         if self.periods.is_empty() {
             self.stored = Watermark::read(disk, &path).ok().flatten().map(u64::cast_signed);
             let earlier = self.stored.unwrap_or(if is_above_limit { 0 } else { bytes });
@@ -68,7 +69,8 @@ impl ForeignFiles {
 
 /// The length of the broker's other large files on the disk of its segments.
 pub(super) fn own_bytes_beside_segments(files: &SegmentFiles) -> io::Result<u64> {
-    let (disk, device) = (files.disk(), |dir: &Path| fs::metadata(dir).map(|it| it.dev()).ok());
+    let disk = files.disk();
+    let device = |dir: &Path| fs::metadata(dir).map(|it| it.dev()).ok();
     let mut bytes = 0;
     for (part, prefix) in [("", STATE_FILE), ("wal", ""), ("checkpoint", "")] {
         let dir = files.data_dir().join(part);

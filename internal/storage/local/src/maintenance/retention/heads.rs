@@ -157,7 +157,8 @@ impl Retention {
         if expires && let Some(start) = self.expired_end(log)? {
             moves.push(self.move_log_start(log.clone(), start, "retention.ms"));
             let head = self.heads.of(log);
-            (head.start, head.deleted_at) = (start, None);
+            head.start = start;
+            head.deleted_at = None;
             return Ok(is_due(self, None));
         }
         if !is_erased {

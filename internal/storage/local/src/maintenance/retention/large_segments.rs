@@ -52,7 +52,8 @@ impl Retention {
                 Err(CleanError::Stopping | CleanError::LogChanged) => continue,
                 Err(CleanError::Busy) if large.needs_hole || self.can_wait() => continue,
                 Err(error) => {
-                    let (name, base) = (large.log.name(), large.segment.base());
+                    let name = large.log.name();
+                    let base = large.segment.base();
                     let action = if large.needs_hole { "free the start" } else { "copy the end" };
                     tracing::info!(
                         "{name}: {SETTING} cannot {action} of the segment at offset {base}: {error}"

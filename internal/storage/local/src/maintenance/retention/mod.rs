@@ -121,7 +121,8 @@ impl Retention {
 
     /// Deletes the records of these logs that their settings do not keep.
     fn delete_expired(&mut self, logs: Vec<Arc<LocalLog>>) {
-        let (mut moves, mut failing) = (Vec::new(), Vec::new());
+        let mut moves = Vec::new();
+        let mut failing = Vec::new();
         for log in logs.into_iter().filter(|log| !log.is_deleted()) {
             if self.queues.retention.is_stopped() {
                 break;
@@ -237,7 +238,8 @@ impl Retention {
         limit: Option<TimestampMs>,
         surplus: u64,
     ) -> io::Result<Option<TimestampMs>> {
-        let (mut bytes, mut kept) = (0, None);
+        let mut bytes = 0;
+        let mut kept = None;
         rest.choose_by_time(&self.cleaner.files.sealed, TimestampMs(i64::MAX), &mut |batch, time| {
             bytes += u64::from(batch.len);
             kept = (Some(time) >= limit && bytes > surplus).then_some(time);

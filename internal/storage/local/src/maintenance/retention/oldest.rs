@@ -64,7 +64,8 @@ impl ExpendableLog {
             .view(|view| (view.segments.clone(), UnsortedRest::of(log.id(), view), view.tail_bytes as u64));
         let bytes_of = |rest: Option<UnsortedRest>| rest.map_or(0, |rest| rest.unsorted.bytes);
         let is_spared = segments.last().map_or(0, |active| active.len()) + bytes_of(unsorted) < spared_bytes;
-        let (unsorted, closed) = (unsorted.filter(|_| !is_spared), segments.len().saturating_sub(1));
+        let unsorted = unsorted.filter(|_| !is_spared);
+        let closed = segments.len().saturating_sub(1);
         segments.pop_if(|active| is_spared || active.len() == 0);
         let bytes = segments.iter().map(|it| disk_bytes(it)).sum::<u64>() + bytes_of(unsorted) + tail_bytes;
         let (chosen, shortened, unsorted_after_candidate, unsorted_start) = Default::default();
@@ -131,8 +132,8 @@ struct TopicSizes {
 
 impl TopicSizes {
     fn of(logs: &[ExpendableLog]) -> Self {
-        let (mut sizes, mut indexes) =
-            (Self { of_logs: Vec::new(), bytes: Vec::new(), largest: [0; 2] }, HashMap::new());
+        let mut sizes = Self { of_logs: Vec::new(), bytes: Vec::new(), largest: [0; 2] };
+        let mut indexes = HashMap::new();
         for ExpendableLog { log, bytes, .. } in logs {
             let is_protected = deletion_notes(&**log).is_protected();
             let index = *indexes.entry(topic_of(log)).or_insert(sizes.bytes.len());
@@ -170,11 +171,14 @@ impl Oldest<'_> {
         mut needed: u64,
         mut accept: impl FnMut(u64, u64) -> bool,
     ) {
-        let (mut candidates, mut sizes) = (BinaryHeap::new(), TopicSizes::of(logs));
+        let mut candidates = BinaryHeap::new();
+        let mut sizes = TopicSizes::of(logs);
         for (number, log) in logs.iter_mut().enumerate() {
             candidates.extend(self.next_of(number, log, &sizes));
         }
-        let (mut held_bytes, mut backlog, mut last_rank) = (0, 0, None);
+        let mut held_bytes = 0;
+        let mut backlog = 0;
+        let mut last_rank = None;
         while let Some(candidate @ Candidate { log: number, end, .. }) = candidates.pop() {
             // The topic may have shrunk since the candidate was made.
             if candidate.rank != sizes.rank(number) {
@@ -200,14 +204,16 @@ impl Oldest<'_> {
             if log.shortened.is_some() || !accept(bytes, held_bytes) {
                 return;
             }
-            (log.unsorted, log.unsorted_start) = (rest.or(log.unsorted), rest.map(|rest| rest.start));
+            log.unsorted = rest.or(log.unsorted);
+            log.unsorted_start = rest.map(|rest| rest.start);
             log.shortened = kept.map(|kept_bytes| LargeSegment {
                 log: log.log.clone(),
                 segment: log.segments[end - 1].clone(),
                 kept_bytes,
                 needs_hole: self.needs_hole(&log.segments[end - 1], kept_bytes),
             });
-            (log.chosen, log.bytes) = (end - usize::from(kept.is_some()), log.bytes.saturating_sub(bytes));
+            log.chosen = end - usize::from(kept.is_some());
+            log.bytes = log.bytes.saturating_sub(bytes);
             needed = needed.saturating_sub(bytes);
             sizes.take(number, bytes);
             candidates.extend(self.next_of(number, log, &sizes));
@@ -224,7 +230,8 @@ impl Oldest<'_> {
     /// How much of a segment stays, if it is much larger than the limit would have made it. One that holds most of its log loses
     /// at most half at a time, so that its newer records do not go before the older ones of other logs.
     fn kept_bytes(&self, log: &ExpendableLog, at: usize, needed: u64) -> Option<u64> {
-        let (segment, usual) = (&log.segments[at], u64::from(self.sizes.of_log(log.bytes)));
+        let segment = &log.segments[at];
+        let usual = u64::from(self.sizes.of_log(log.bytes));
         let len = segment.stored_len();
         let is_stable = || Some(log.log.bounds().last_stable) >= log.log.view(|view| view.end_of(segment));
         let exceeds_need = || len > needed.max(2 * self.sizes.most()) && is_stable();
@@ -247,7 +254,8 @@ impl Oldest<'_> {
 
     /// A segment of unknown age goes together with the next one, which was written later.
     fn next_of(&self, number: usize, log: &mut ExpendableLog, sizes: &TopicSizes) -> Option<Candidate> {
-        let (read_end, log_bytes) = (deletion_notes(&*log.log).read_end(), log.bytes);
+        let read_end = deletion_notes(&*log.log).read_end();
+        let log_bytes = log.bytes;
         let hold = hold(&log.log);
         let candidate = |time, end, next_offset: Option<Offset>| Candidate {
             is_deleted: time == DELETED,
@@ -280,7 +288,9 @@ impl Oldest<'_> {
 
     /// Chooses the batches of the next few sealed files, and returns their time. All logs stop at the same files, so that these become free.
     fn next_unsorted(&self, log: &ExpendableLog) -> Option<(UnsortedRest, TimestampMs)> {
-        let (mut rest, mut group, mut newest) = (log.unsorted?, None, None);
+        let mut rest = log.unsorted?;
+        let mut group = None;
+        let mut newest = None;
         // Batches that cannot be listed stay. If the disk then exceeds its limit, the check reports that.
         let _ = rest.choose_by_time(&self.files.sealed, self.now, &mut |batch, time| {
             let goes =

@@ -70,7 +70,8 @@ impl ScrubState {
 
     /// Forgets the damage in records that were deleted or have left their file, and returns the rest.
     fn remaining(&self, logs: &Logs, ring: &Ring) -> Vec<DamagedRange> {
-        let (mut ranges, in_ring) = (self.damage.ranges(), ring.live_files());
+        let mut ranges = self.damage.ranges();
+        let in_ring = ring.live_files();
         let deleted = Vec::from_iter(ranges.extract_if(.., |range| match range.file {
             DamagedFile::Segment(..) => {
                 logs.live(range.log).is_none_or(|log| range.offsets.end <= log.bounds().log_start)

@@ -43,7 +43,8 @@ impl Progress {
     }
 
     pub(super) fn write(&self, disk: &dyn Disk, root: &Path) -> io::Result<()> {
-        let (file, bytes) = (open_or_create(disk, &root.join(SCRUB_FILE))?, self.encode());
+        let file = open_or_create(disk, &root.join(SCRUB_FILE))?;
+        let bytes = self.encode();
         file.write_all_at(&[IoSlice::new(&bytes)], 0)?;
         file.set_len(bytes.len() as u64)?;
         Ok(file.sync()?)

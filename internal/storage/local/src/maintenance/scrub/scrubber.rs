@@ -121,7 +121,8 @@ impl Scrubber {
 
     /// Limits reads to `rate` bytes per second, and lets the scheduler pace them.
     pub(super) fn pace(&self, rate: f64) -> BeforeRead {
-        let (state, scheduler) = (self.state.clone(), self.files.scheduler.clone());
+        let state = self.state.clone();
+        let scheduler = self.files.scheduler.clone();
         Box::new(move |bytes| {
             state.bytes.add(bytes as u64);
             state.damage.signal.sleep(Duration::from_secs_f64(bytes.max(READ_COST_MIN) as f64 / rate))?;
@@ -175,9 +176,12 @@ impl Scrubber {
         segment: &Arc<Segment>,
         rate: f64,
     ) -> io::Result<Vec<DamagedRange>> {
-        let (id, base) = (log.id(), segment.base());
+        let id = log.id();
+        let base = segment.base();
         let open = |part| -> io::Result<Arc<dyn DiskFile>> {
-            let (log, segment, pace) = (log.clone(), segment.clone(), self.pace(rate));
+            let log = log.clone();
+            let segment = segment.clone();
+            let pace = self.pace(rate);
             // An open file would keep the space of a deleted segment. The second check below discards this error.
             let before_read = Box::new(move |bytes| match is_current(&log, &segment) {
                 true => pace(bytes),
@@ -259,7 +263,8 @@ impl Rounds {
         }
         for log in logs.into_iter().filter(|log| first == WAL_FILES || log.id() >= first) {
             // A producer may be faster than the scrubber.
-            let (id, end) = (log.id(), log.view(|view| view.flushed_end));
+            let id = log.id();
+            let end = log.view(|view| view.flushed_end);
             let mut from = if id == first { offset } else { Offset::ZERO };
             while let Some(base) = segment_from(&log, from).map(|it| it.base()).filter(|base| *base < end) {
                 self.advance(id, base)?;
@@ -280,7 +285,8 @@ impl Rounds {
     }
 
     fn examine_suspects(&mut self) -> Result<(), Stopping> {
-        let (state, began) = (self.scrubber.state.clone(), self.scrubber.clock.monotonic());
+        let state = self.scrubber.state.clone();
+        let began = self.scrubber.clock.monotonic();
         let mut suspects = state.damage.take_suspects();
         let is_recheck = began >= self.recheck_due;
         if is_recheck {
@@ -312,7 +318,8 @@ impl Rounds {
     }
 
     fn examine(&mut self, log: LogId, base: Offset) -> Result<(), Stopping> {
-        let (Self { scrubber, rate, .. }, number) = (&*self, base.0.cast_unsigned());
+        let Self { scrubber, rate, .. } = &*self;
+        let number = base.0.cast_unsigned();
         let Scrubber { files, remote, readers, logs, .. } = scrubber;
         let path = match log {
             WAL_FILES => files.sealed.path(FileName::Wal(number)),
@@ -342,7 +349,8 @@ impl Rounds {
                 // No condition: a restart only repeats a part of the round.
                 tracing::warn!("cannot save the progress of the scrubber: {error}");
             }
-            (self.saved, self.save_due) = (self.progress.clone(), now + TICK);
+            self.saved = self.progress.clone();
+            self.save_due = now + TICK;
         }
     }
 }

@@ -29,7 +29,8 @@ impl Scrubber {
     }
 
     fn verify_sealed(&self, file: SealedFile, rate: f64) -> io::Result<()> {
-        let (number, batches) = (file.number, self.listed_batches(file, rate)?);
+        let number = file.number;
+        let batches = self.listed_batches(file, rate)?;
         let wal = match self.open_uncached(FileName::Wal(number), rate) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
             opened => opened.map(|it| WalFile::sealed(it, file)),
@@ -63,7 +64,8 @@ impl Scrubber {
 
     /// The batches of a file, by position. For the first file of a directory, it reads the directory from the disk itself.
     fn listed_batches(&self, file: SealedFile, rate: f64) -> io::Result<Vec<SealedBatch>> {
-        let (sealed, number) = (&self.files.sealed, file.directory);
+        let sealed = &self.files.sealed;
+        let number = file.directory;
         let list = |directory: Directory| {
             let own = directory.entries().filter(|it| !it.as_ref().is_ok_and(|it| it.file != file.sequence));
             let mut batches = own.collect::<io::Result<Vec<_>>>()?;

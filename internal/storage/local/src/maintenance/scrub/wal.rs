@@ -28,7 +28,8 @@ impl Scrubber {
         let durable = self.durable_end.lsn();
         let files = self.ring.live_files();
         let ends = files.iter().skip(1).map(|(_, next)| next.first_lsn).chain([durable]);
-        let (mut damaged, mut lost) = (Vec::new(), Vec::new());
+        let mut damaged = Vec::new();
+        let mut lost = Vec::new();
         for ((number, header), end) in files.iter().zip(ends) {
             let name = wal_file_name(*number);
             let file =
@@ -39,7 +40,8 @@ impl Scrubber {
             };
             // The scrubber must not keep producers waiting for a file, so the ring may have reused it meanwhile.
             let Some(what) = fault else { continue };
-            let (batches, is_live) = (self.lost_batches(*number), self.ring.is_live(header.sequence));
+            let batches = self.lost_batches(*number);
+            let is_live = self.ring.is_live(header.sequence);
             match batches {
                 _ if self.suspect_if_sealed(header.sequence) || !is_live => {}
                 none if none.is_empty() => {

@@ -62,9 +62,11 @@ impl Capture {
     /// `bytes_min`. Only one thread may call this. Cuts may run beside it.
     pub fn keep_moment(&self, bytes_min: u64) -> Result<(), CaptureError> {
         let Some((confirmed, kept)) = self.moments() else { return Ok(()) };
-        let (last, appended_bytes) = (kept.last(), self.changes.lock().appended_bytes);
+        let last = kept.last();
+        let appended_bytes = self.changes.lock().appended_bytes;
         let previous = last.map_or(&confirmed, |it| &it.moment);
-        let (new_bytes, first_commit) = (appended_bytes - previous.appended_bytes, previous.commit + 1);
+        let new_bytes = appended_bytes - previous.appended_bytes;
+        let first_commit = previous.commit + 1;
         let backlog_bytes = appended_bytes - confirmed.appended_bytes;
         if new_bytes < bytes_min.max(backlog_bytes / BACKLOG_SHARE).max(1) || kept.len() >= MOMENTS_MAX {
             return Ok(());
@@ -91,14 +93,16 @@ impl Capture {
         let (moment, changed, last_pages) =
             self.take_moment(self.send_most_pages(first_commit, set_aside)?)?;
         last_pages.send(set_aside)?;
-        let (mut bounds, mut bytes) = (Section::at(pages.range.end), Vec::new());
+        let mut bounds = Section::at(pages.range.end);
+        let mut bytes = Vec::new();
         for change in changed {
             bytes.put_u64_le(change.log.id().0);
             bytes.put_i64_le(change.present.start.0);
             bytes.put_i64_le(change.present.end.0);
         }
         bounds.append(&spool, &bytes).map_err(failed)?;
-        let (moment, clock) = (Moment { access: self.access(), ..moment }, self.logs.time().to_stored());
+        let moment = Moment { access: self.access(), ..moment };
+        let clock = self.logs.time().to_stored();
         let kept = KeptMoment { moment, clock, first_commit, spool, earlier_in_spool, pages, bounds };
         self.backlog.lock().push_back(Arc::new(kept));
         Ok(())
@@ -160,7 +164,8 @@ impl Capture {
             self.backlog.lock().clear();
             failed(format_args!("the pages that were set aside are unreadable: {error}"))
         };
-        let (mut bytes, mut crc) = (Vec::new(), 0);
+        let mut bytes = Vec::new();
+        let mut crc = 0;
         for at in section.range.clone().step_by(step) {
             bytes.resize((section.range.end - at).min(step as u64) as usize, 0);
             kept.spool.read_exact_at(&mut bytes, at).map_err(lost)?;

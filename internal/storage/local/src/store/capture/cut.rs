@@ -90,7 +90,8 @@ impl Capture {
             }
         };
         kept[..wanted].iter().try_for_each(|it| self.send_kept_pages(it, each))?;
-        let (mut kept, mut sent) = (kept[wanted..].iter(), HashMap::new());
+        let mut kept = kept[wanted..].iter();
+        let mut sent = HashMap::new();
         loop {
             let next = kept.next();
             let (moment, changed, mut is_complete) = match next {
@@ -133,7 +134,8 @@ impl Capture {
 
     /// The changes of logs between the confirmed moment and a kept one, and whether all these logs still exist.
     fn changes_until(&self, kept: &KeptMoment) -> Result<(Vec<LogChange>, bool), CaptureError> {
-        let (mut changed, mut has_all_logs) = (Vec::new(), true);
+        let mut changed = Vec::new();
+        let mut has_all_logs = true;
         for (id, present) in self.kept_bounds(kept)? {
             let change = self.changes.lock().of(id);
             // A live log is unlisted if an earlier cut has all its changes.
@@ -147,10 +149,13 @@ impl Capture {
         &self,
         first_commit: u64,
     ) -> Result<(Moment, Vec<LogChange>, LastPages), CaptureError> {
-        let (changes, clock, dir) = (self.changes.clone(), self.logs.time().clone(), self.dir.clone());
+        let changes = self.changes.clone();
+        let clock = self.logs.time().clone();
+        let dir = self.dir.clone();
         let taken = self.state.between_commits(move |pages| {
             let last_pages = LastPages::read(pages, first_commit, &dir)?;
-            let (commit, at) = (pages.versions.last_commit(), clock.monotonic());
+            let commit = pages.versions.last_commit();
+            let at = clock.monotonic();
             let mut changes = changes.lock();
             changes.moments += 1;
             let moment = Moment {

@@ -33,7 +33,8 @@ impl Capture {
             if left <= IN_MEMORY || left > before / 2 {
                 return Ok(first);
             }
-            (first, before) = (self.send_pass(first, each)? + 1, left);
+            first = self.send_pass(first, each)? + 1;
+            before = left;
         }
     }
 

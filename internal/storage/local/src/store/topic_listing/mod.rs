@@ -57,8 +57,8 @@ impl ListingStores {
         conditions: Conditions,
     ) -> Result<Self, StateError> {
         let (jobs, queue) = mpsc::channel();
-        let (writer, reporter) =
-            (ListWriter::new(disk.clone(), dir.into(), state.clone(), space, conditions), faults.clone());
+        let writer = ListWriter::new(disk.clone(), dir.into(), state.clone(), space, conditions);
+        let reporter = faults.clone();
         // If the thread ends, its queue drops the waiting additions, which answers them.
         let thread = faults.spawn("topic-list", move || writer.run(loaded, &queue, &reporter), || {});
         let thread = thread.map_err(|error| unusable(dir, error))?;

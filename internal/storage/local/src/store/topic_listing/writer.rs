@@ -79,7 +79,9 @@ impl ListWriter {
         while !is_stopped {
             let first = jobs.recv_timeout(if self.len.is_some() { Duration::MAX } else { RETRY });
             is_stopped = matches!(first, Err(RecvTimeoutError::Disconnected));
-            let (mut text, mut answers, mut is_due) = (String::new(), Vec::new(), false);
+            let mut text = String::new();
+            let mut answers = Vec::new();
+            let mut is_due = false;
             for job in first.into_iter().chain(jobs.try_iter()) {
                 match job {
                     Job::Add(addition, answer) => {
@@ -125,13 +127,15 @@ impl ListWriter {
     /// Writes the file again if it is missing, damaged, different from the database, or too long.
     fn verify(&mut self, loaded: Option<(Vec<TopicRow>, LogId)>) -> io::Result<()> {
         let bytes = read_topic_list(self.disk.as_ref(), &self.dir)?;
-        let (found, len) = (TopicList::parse(&bytes), bytes.len() as u64);
+        let found = TopicList::parse(&bytes);
+        let len = bytes.len() as u64;
         let is_whole = found.complete_below.is_some();
         let is_start = loaded.is_some();
         let Some(mut expected) = self.state.topic_list(loaded) else {
             // The database reports its own damage. Additions go on, because its repair will need them.
             if is_start {
-                (self.len, self.compared_len) = (is_whole.then_some(len), len);
+                self.len = is_whole.then_some(len);
+                self.compared_len = len;
             }
             return Ok(());
         };
@@ -144,14 +148,16 @@ impl ListWriter {
                 .raise(&DISK_UNRELIABLE, Case::new(TOPIC_LIST, &"it is missing, incomplete or damaged"));
         }
         let is_too_long = len > SLACK && found.count_logs() > 2 * expected.count_logs();
-        (self.len, self.compared_len) = (is_same.then_some(len), len);
+        self.len = is_same.then_some(len);
+        self.compared_len = len;
         if (is_same && !is_too_long) || self.space.is_full() {
             return Ok(());
         }
         self.len = None;
         let text = expected.encode();
         replace_file(self.disk.as_ref(), &self.dir, TOPIC_LIST, &text)?;
-        (self.len, self.compared_len) = (Some(text.len() as u64), text.len() as u64);
+        self.len = Some(text.len() as u64);
+        self.compared_len = text.len() as u64;
         if is_start && !is_whole && !bytes.is_empty() {
             // No condition: a crash during an addition leaves the same.
             tracing::warn!(

@@ -82,7 +82,8 @@ impl SealedBatches<'_> {
         let mut left = files_from(&files, self.unsorted.first_file);
         left = &left[..left.partition_point(|file| file.sequence <= self.unsorted.last_file)];
         // Most callers go on where they have stopped, so the first two directories come first.
-        let (mut first_tries, mut failure) = ([0, 0].into_iter(), None);
+        let mut first_tries = [0, 0].into_iter();
+        let mut failure = None;
         while let Some(middle) = left.get(first_tries.next().unwrap_or(left.len() / 2)) {
             let (earlier, mut later) =
                 left.split_at(left.partition_point(|file| file.directory < middle.directory));

@@ -51,7 +51,8 @@ impl SealedFiles {
             return Err(ErrorKind::NotFound.into());
         }
         let mut rebuilds = self.rebuilds.0.lock();
-        let (began, is_broker) = (self.now(), self.broker.get().is_some());
+        let began = self.now();
+        let is_broker = self.broker.get().is_some();
         rebuilds.retain(|it| it.expires_at > began);
         if let Some(recent) = rebuilds.iter().find(|it| it.number == number) {
             return recent.result.clone().map_err(io::Error::other);
@@ -89,7 +90,8 @@ impl SealedFiles {
 
     fn rebuild_on_disk(&self, number: u64) -> io::Result<Directory> {
         self.broker.get().ok_or(ErrorKind::ReadOnlyFilesystem)?;
-        let (name, unfinished) = (FileName::Directory(number), self.path(UNFINISHED));
+        let name = FileName::Directory(number);
+        let unfinished = self.path(UNFINISHED);
         let rebuilt = self.create(&unfinished).and_then(|file| {
             let directory = Directory { file, number };
             if write_listing(self, &directory)? {

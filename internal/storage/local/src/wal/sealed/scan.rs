@@ -22,7 +22,8 @@ const PASS_BATCHES: usize = 1 << 15;
 /// Fills an empty directory. Returns `false` if one of its files is missing or cut, or has bad blocks.
 pub(super) fn write_listing(sealed: &SealedFiles, directory: &Directory) -> io::Result<bool> {
     let mut scan = SealedScan { sealed, directory: directory.number, after: None, is_complete: true };
-    let (mut has_more, mut result) = (true, Ok(()));
+    let mut has_more = true;
+    let mut result = Ok(());
     let passes = iter::from_fn(|| {
         let batches = has_more.then(|| scan.pass())?.map_err(|error| result = Err(error)).unwrap_or_default();
         has_more = batches.len() == PASS_BATCHES;
@@ -42,7 +43,9 @@ struct SealedScan<'a> {
 
 impl SealedScan<'_> {
     fn pass(&mut self) -> io::Result<Vec<SealedBatch>> {
-        let (files, directory, mut batches) = (self.sealed.list(), self.directory, Vec::new());
+        let files = self.sealed.list();
+        let directory = self.directory;
+        let mut batches = Vec::new();
         let key = |batch: &SealedBatch| (batch.log, batch.base);
         for file in files_from(&files, directory).iter().take_while(|file| file.directory == directory) {
             add_batches(file, &self.read(file)?, &mut batches);
@@ -78,7 +81,8 @@ fn add_batches(file: &SealedFile, bytes: &[u8], batches: &mut Vec<SealedBatch>) 
     let Some(header) = header.filter(|header| header.sequence == file.sequence) else { return };
     let mut certain = batches.len();
     salvage_records(bytes, &header, |record_at, _, entries| {
-        let (before, mut is_intact) = (batches.len(), true);
+        let before = batches.len();
+        let mut is_intact = true;
         for (entry, batch) in entries {
             let Entry::Append(append) = entry else { continue };
             is_intact &= batch.is_some();

@@ -44,7 +44,8 @@ impl PageDamage {
 
     pub(super) fn list(&self) -> Vec<Damage> {
         let pages = self.pages.iter().next().map(|first| bad_pages(*first, self.pages.len()));
-        let (file, journal) = (self.file.or(pages.as_deref()), self.is_journal_bad.then_some(BAD_JOURNAL));
+        let file = self.file.or(pages.as_deref());
+        let journal = self.is_journal_bad.then_some(BAD_JOURNAL);
         let damage = |(suffix, what): (&str, Option<&str>)| {
             Some(Damage { what: what?.into(), file: format!("{STATE_FILE}{suffix}"), records: None })
         };

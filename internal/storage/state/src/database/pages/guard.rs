@@ -114,7 +114,8 @@ impl Guard {
     /// A journal without a valid header and frames counts as empty. SQLite ignores it anyway, but a read-only connection
     /// would wait ten seconds for the header to change, and then fail.
     pub(super) fn journal_len(file: &PlainFile) -> IoResult<u64> {
-        let (len, mut header) = (file.len()?, [0; HEADER]);
+        let len = file.len()?;
+        let mut header = [0; HEADER];
         if len > HEADER as u64 {
             file.read(&mut header, 0)?;
         }
@@ -128,7 +129,8 @@ impl Guard {
         if !self.has_trailers() {
             return self.database.write(bytes, at);
         }
-        let (page, number) = (bytes.try_into().map_err(|_| SQLITE_IOERR)?, number_at(at));
+        let page = bytes.try_into().map_err(|_| SQLITE_IOERR)?;
+        let number = number_at(at);
         if !self.is_in_checkpoint.get() {
             let commit = if number == 1 {
                 Trailer::unverified(page).commit.max(self.first_commit.get())

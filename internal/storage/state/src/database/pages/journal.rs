@@ -41,16 +41,20 @@ pub(crate) struct Frame {
 impl Journal {
     /// Reads the commits up to the number `last`.
     pub(crate) fn read(file: ReadAt<'_>, last: u64) -> io::Result<Self> {
-        let (mut journal, mut header) = (Self::default(), [0; HEADER]);
+        let mut journal = Self::default();
+        let mut header = [0; HEADER];
         if file(&mut header, 0)? < HEADER || !is_header(&header) {
             return Ok(journal);
         }
         let mut sums = [number(&header, 24), number(&header, 28)];
-        let (mut buf, mut at, mut uncommitted) = (vec![0; STEP * FRAME], HEADER as u64, Vec::new());
+        let mut buf = vec![0; STEP * FRAME];
+        let mut at = HEADER as u64;
+        let mut uncommitted = Vec::new();
         loop {
             let len = file(&mut buf, at)?;
             for frame in buf[..len].as_chunks::<FRAME>().0 {
-                let (page, bytes) = (number(frame, 0), &frame[FRAME_HEADER..]);
+                let page = number(frame, 0);
+                let bytes = &frame[FRAME_HEADER..];
                 sums = checksum(checksum(sums, &frame[..8]), bytes);
                 let has_salt = frame[8..16] == header[16..24];
                 let is_valid = page > 0 && has_salt && sums == [number(frame, 16), number(frame, 20)];

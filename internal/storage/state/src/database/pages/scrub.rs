@@ -75,7 +75,8 @@ impl PageScrubber {
     /// Checks that a start after a crash would find all commits.
     fn scrub_journal(&self, database: &dyn DiskFile, pace: Pace<'_>) -> io::Result<()> {
         let ledger = self.ledger.lock();
-        let (commits, copied) = (ledger.commits(), ledger.copied());
+        let commits = ledger.commits();
+        let copied = ledger.copied();
         drop(ledger);
         let file = UncachedFile::open(&direct_disk(), &beside(&self.path, "-wal")?, Box::new(|_| Ok(())));
         let journal = match unless_missing(file)? {

@@ -81,7 +81,8 @@ pub(crate) fn term(number: u32, commit: u64) -> u64 {
 /// Whether the pages of a file with this header must have trailers. Two fields say so, and either one is enough.
 pub(crate) fn promises_trailers(header: &[u8]) -> bool {
     let Some(header) = header.first_chunk::<72>() else { return false };
-    let (reserved, is_ours) = (usize::from(header[20]), header[68..] == APPLICATION_ID.to_be_bytes());
+    let reserved = usize::from(header[20]);
+    let is_ours = header[68..] == APPLICATION_ID.to_be_bytes();
     let version = u32::from_be_bytes([header[60], header[61], header[62], header[63]]) as usize;
     reserved == TRAILER || (is_ours && (reserved > 0 || version >= TRAILERS_VERSION))
 }

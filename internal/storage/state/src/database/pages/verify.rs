@@ -83,7 +83,8 @@ fn read_pages(guard: &Guard, mut journal: Journal, count: u32, depth: Depth) -> 
         return Err("it does not match its journal state.db-wal; one of them is damaged or older".into());
     }
     let stored_count = guard.database.len().map_err(|_| "its length cannot be read")? / PAGE as u64;
-    let (mut pages, mut bad) = (Vec::new(), Vec::new());
+    let mut pages = Vec::new();
+    let mut bad = Vec::new();
     for number in 1..=count {
         let commit = match journal.frames.get(&number) {
             Some(frame) => frame.trailer.map(|trailer| trailer.commit),

@@ -62,7 +62,8 @@ pub(crate) fn guard(db: &Connection) -> Option<&Guard> {
 
 /// Leaves space for trailers in the pages of an empty database, or of the next copy that `VACUUM INTO` makes.
 pub(crate) fn reserve_trailers(db: &Connection) {
-    let (control, mut bytes) = (ffi::SQLITE_FCNTL_RESERVE_BYTES, TRAILER as c_int);
+    let control = ffi::SQLITE_FCNTL_RESERVE_BYTES;
+    let mut bytes = TRAILER as c_int;
     // SAFETY: this file control takes a pointer to an integer. It cannot fail.
     unsafe { ffi::sqlite3_file_control(db.handle(), ptr::null(), control, (&raw mut bytes).cast()) };
 }
@@ -88,7 +89,8 @@ impl PlainFile {
     }
 
     pub(super) fn len(&self) -> IoResult<u64> {
-        let (size, mut len) = (self.methods.xFileSize.ok_or(SQLITE_IOERR)?, 0);
+        let size = self.methods.xFileSize.ok_or(SQLITE_IOERR)?;
+        let mut len = 0;
         // SAFETY: the file is open.
         result(unsafe { size(self.file, &raw mut len) }).map(|()| len.cast_unsigned())
     }
@@ -168,7 +170,9 @@ unsafe extern "C" fn close(file: *mut sqlite3_file) -> c_int {
 }
 
 unsafe extern "C" fn read(file: *mut sqlite3_file, buf: *mut c_void, len: c_int, at: i64) -> c_int {
-    let (buf, len, at) = (buf.cast::<u8>(), len as usize, at.cast_unsigned());
+    let buf = buf.cast::<u8>();
+    let len = len as usize;
+    let at = at.cast_unsigned();
     // SAFETY: SQLite passes an open file, and a buffer of this length that may be uninitialised.
     let (GuardedFile { plain, is_journal, guard, .. }, buf) = unsafe {
         buf.write_bytes(0, len);
@@ -180,7 +184,8 @@ unsafe extern "C" fn read(file: *mut sqlite3_file, buf: *mut c_void, len: c_int,
 unsafe extern "C" fn write(file: *mut sqlite3_file, bytes: *const c_void, len: c_int, at: i64) -> c_int {
     // SAFETY: SQLite passes an open file, and a buffer of this length.
     let (file, bytes) = unsafe { (guarded(file), slice::from_raw_parts(bytes.cast(), len as usize)) };
-    let (GuardedFile { plain, is_journal, guard, .. }, at) = (file, at.cast_unsigned());
+    let GuardedFile { plain, is_journal, guard, .. } = file;
+    let at = at.cast_unsigned();
     code(if *is_journal { guard.write_journal(plain, bytes, at) } else { guard.write_database(bytes, at) })
 }
 

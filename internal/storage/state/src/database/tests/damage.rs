@@ -100,7 +100,8 @@ fn a_flipped_zeroed_misplaced_or_older_page_refuses_the_start() {
     drop(fixture.create(1..2));
     let whole = fixture.read("state.db");
     for (index, page) in whole.chunks(PAGE).enumerate() {
-        let (at, mut flipped) = (index * PAGE, page.to_vec());
+        let at = index * PAGE;
+        let mut flipped = page.to_vec();
         flipped[1000 + index] ^= 1;
         let others =
             [&flipped[..], &[0; PAGE], &whole[(at + PAGE) % whole.len()..][..PAGE], &older[at..][..PAGE]];
@@ -164,7 +165,8 @@ fn torn_writes_and_damaged_hints_are_harmless() {
     let fixture = Fixture::new();
     drop(fixture.open());
     let db = fixture.create(0..1);
-    let (mark, committed) = (fixture.read("state.mark"), fixture.read("state.db-wal").len());
+    let mark = fixture.read("state.mark");
+    let committed = fixture.read("state.db-wal").len();
     run(db.create(numbered(1, 1))).unwrap();
     let check = |topics: usize, damage: &dyn Fn(&Fixture)| {
         let killed = fixture.killed();
@@ -302,7 +304,8 @@ fn reads_and_the_scrubber_verify_the_journal() {
 fn an_outdated_page_of_a_large_file_refuses_the_start() {
     let fixture = Fixture::new();
     fixture.edit("CREATE TABLE large AS SELECT zeroblob(17 << 20)");
-    let (at, older) = (fixture.root_of("topics"), fixture.read("state.db"));
+    let at = fixture.root_of("topics");
+    let older = fixture.read("state.db");
     assert_eq!(scrubbed(&fixture.create(0..1)), [""; 0]);
     assert_eq!(StateDb::check(&fixture.path()).unwrap(), []);
     fixture.write("state.db", at, &older[at..][..PAGE]);
@@ -318,11 +321,13 @@ fn an_outdated_page_of_a_large_file_refuses_the_start() {
 #[test]
 fn spills_rollbacks_and_checkpoints_raise_no_alarm() {
     let fixture = Fixture::new();
-    let (db, random) = (fixture.open(), SeededRandom::new(1));
+    let db = fixture.open();
+    let random = SeededRandom::new(1);
     run(execute(&db, "CREATE TABLE t (key INTEGER PRIMARY KEY, bytes); PRAGMA cache_size = 10".into()))
         .unwrap();
     let statement = || {
-        let (key, len) = (random.next_u64() % 30, random.next_u64() % 200_000);
+        let key = random.next_u64() % 30;
+        let len = random.next_u64() % 200_000;
         let put = format!("REPLACE INTO t VALUES ({key}, zeroblob({len}))");
         match random.next_u64() % 4 {
             0 => (format!("{put}; INSERT INTO t VALUES ({key}, 0)"), false),

@@ -108,7 +108,8 @@ fn a_start_shrinks_a_file_that_is_mostly_free() {
     run(fixture.open().create(numbered(1, 1))).unwrap();
     fixture.edit("CREATE TABLE large AS SELECT zeroblob(17 << 20)");
     fixture.edit("DROP TABLE large");
-    let (size, before) = (|| fs::metadata(fixture.path()).unwrap().len(), fs::read(fixture.path()).unwrap());
+    let size = || fs::metadata(fixture.path()).unwrap().len();
+    let before = fs::read(fixture.path()).unwrap();
     assert!(size() > 17 << 20);
     run(fixture.open().create(numbered(2, 1))).unwrap();
     assert!(size() < 1 << 20);

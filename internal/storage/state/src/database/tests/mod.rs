@@ -411,7 +411,8 @@ fn on_a_full_disk_there_is_space_for_what_deletes() {
     let count = |db: &Connection| Ok(db.pragma_query_value(None, "page_count", |row| row.get::<_, i64>(0))?);
     pages.store(run(db.request(count)).unwrap(), Ordering::SeqCst);
     let grow = |number| {
-        let (pages, topic) = (pages.clone(), numbered(number, 500));
+        let pages = pages.clone();
+        let topic = numbered(number, 500);
         move |db: &Connection| {
             set(db, "max_page_count", pages.load(Ordering::SeqCst))?;
             topics::create(db, &topic)
@@ -427,8 +428,10 @@ fn on_a_full_disk_there_is_space_for_what_deletes() {
 
 #[test]
 fn a_commit_hangs_after_ten_seconds() {
-    let (fixture, clock) = (Fixture::new(), Arc::new(ManualClock::at(0)));
-    let (db, pending) = (fixture.open(), Arc::new(PendingWrites::new(clock.clone())));
+    let fixture = Fixture::new();
+    let clock = Arc::new(ManualClock::at(0));
+    let db = fixture.open();
+    let pending = Arc::new(PendingWrites::new(clock.clone()));
     db.count_writes_in(pending.clone());
     let cases_after = move |seconds| {
         let conditions = Conditions::new(clock.clone());
@@ -487,7 +490,9 @@ fn a_start_says_that_another_program_holds_a_lock() {
 /// back.
 #[test]
 fn a_failed_deletion_does_not_come_back_after_a_power_cut() {
-    let (fixture, elsewhere, after_cut) = (Fixture::new(), Fixture::new(), Fixture::new());
+    let fixture = Fixture::new();
+    let elsewhere = Fixture::new();
+    let after_cut = Fixture::new();
     let wal = |of: &Fixture| of.path().with_extension("db-wal");
     let copy = |to: &Fixture| {
         fs::copy(fixture.path(), to.path()).unwrap();
@@ -686,7 +691,8 @@ fn a_panic_of_a_thread_is_a_fault() {
 #[test]
 #[ignore = "needs cachestat: run .ci/check-ignored"]
 fn what_a_killed_broker_has_committed_is_synced_at_the_start() {
-    let (killed, fixture) = (Fixture::new(), Fixture::new());
+    let killed = Fixture::new();
+    let fixture = Fixture::new();
     let db = killed.open();
     run(db.create(numbered(1, 1))).unwrap();
     for name in ["state.db", "state.db-wal"] {
@@ -716,7 +722,8 @@ fn an_old_error_of_the_wal_file_does_not_refuse_the_start() {
 /// After a failed sync, the last commit may exist in memory only, and a later sync does not write it.
 #[test]
 fn a_start_writes_again_what_a_killed_broker_has_committed() {
-    let (killed, fixture) = (Fixture::new(), Fixture::new());
+    let killed = Fixture::new();
+    let fixture = Fixture::new();
     let db = killed.open();
     run(db.create(numbered(1, 1))).unwrap();
     for name in ["state.db", "state.db-wal"] {
@@ -738,7 +745,8 @@ fn a_start_writes_again_what_a_killed_broker_has_committed() {
 fn dirty_pages(file: &fs::File) -> Option<u64> {
     use std::os::fd::AsRawFd;
     const CACHESTAT: libc::c_long = 451;
-    let (range, mut stat) = ([0_u64; 2], [0_u64; 5]);
+    let range = [0_u64; 2];
+    let mut stat = [0_u64; 5];
     // SAFETY: both arrays have the layout that the call expects, and outlive it.
     let result =
         unsafe { libc::syscall(CACHESTAT, file.as_raw_fd(), range.as_ptr(), stat.as_mut_ptr(), 0_u32) };

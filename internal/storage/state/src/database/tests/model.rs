@@ -152,7 +152,8 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// Runs the steps on both stores, and compares them after each step.
 async fn compare(fixture: &Fixture, steps: Vec<Step>, expiry: Expiry) {
-    let (mut db, memory) = (fixture.open(), MemoryGroups::default());
+    let mut db = fixture.open();
+    let memory = MemoryGroups::default();
     for step in steps {
         let answers: Vec<_> =
             step.asks.into_iter().map(|asked| (ask(&*db, asked.clone()), ask(&memory, asked))).collect();

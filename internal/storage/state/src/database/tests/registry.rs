@@ -31,8 +31,10 @@ fn the_check_finds_damaged_rows() {
 #[test]
 fn a_copy_gets_the_schemas_after_its_snapshot_and_skips_ids() {
     for (later, last) in [(2, 2 + SCHEMA_IDS_SKIPPED), (i32::MAX, i32::MAX)] {
-        let (original, copy) = (Fixture::new(), Fixture::new());
-        let (db, read) = (original.open(), || ReadOnlyStateDb::open(&original.path()).unwrap());
+        let original = Fixture::new();
+        let copy = Fixture::new();
+        let db = original.open();
+        let read = || ReadOnlyStateDb::open(&original.path()).unwrap();
         run(db.change_schemas(0, vec![schema(1)])).unwrap();
         read().copy_to(&copy.path()).unwrap();
         run(db.change_schemas(1, vec![schema(later)])).unwrap();
@@ -48,7 +50,8 @@ fn a_copy_without_schemas_skips_ids_and_keeps_its_version() {
     let restores =
         [None, Some(1_800_000_000_000), Some(1_800_000_060_000)].map(|it| it.map(ottla_records::TimestampMs));
     for (restored_at, last) in restores.into_iter().zip([SCHEMA_IDS_SKIPPED, 33_600_000, 33_615_000]) {
-        let (original, copy) = (Fixture::new(), Fixture::new());
+        let original = Fixture::new();
+        let copy = Fixture::new();
         original.shell(include_str!("../fixture-v1.sql"));
         original.edit("DROP TABLE registry");
         let read = || ReadOnlyStateDb::open(&original.path()).unwrap();

@@ -189,7 +189,8 @@ fn a_repeat_waits_until_the_first_commit_is_durable() {
     let rows = vec![it.row(0, None)];
     // Stops the writer in its transaction. The receiver tells when it is there, and dropping the sender lets it continue.
     let stop = || {
-        let ((go, wait), (arrive, arrived)) = (mpsc::channel::<()>(), mpsc::channel());
+        let (go, wait) = mpsc::channel::<()>();
+        let (arrive, arrived) = mpsc::channel();
         drop(it.db.request(move |_| Ok((arrive.send(()), wait.recv()))));
         (go, arrived)
     };

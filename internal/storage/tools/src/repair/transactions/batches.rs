@@ -42,7 +42,8 @@ pub(super) fn for_each(
             Source::Segment(base, run) if log.transactions.is_in_segments => {
                 let path = files.path(log.id, *base, Part::Log);
                 let file = files.get(log.id, *base, Part::Log).map_err(failed(&path))?;
-                let (mut at, mut bytes) = (run.at, [0; MARKER_MAX]);
+                let mut at = run.at;
+                let mut bytes = [0; MARKER_MAX];
                 while at < run.end {
                     let read = file.read_at(&mut bytes, at);
                     at += read.and_then(|read| visit(&bytes[..read])).map_err(failed(&path))?;

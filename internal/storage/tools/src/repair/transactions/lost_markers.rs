@@ -77,7 +77,8 @@ struct Search<'a> {
 impl Search<'_> {
     /// Looks for a lost marker between two batches of a producer. `outcome` is set if `next` is a marker.
     fn between(&mut self, last: &BatchHeader, next: Option<&BatchHeader>, outcome: Option<Outcome>) {
-        let (log, producer) = (self.log, ProducerInstance::of(last));
+        let log = self.log;
+        let producer = ProducerInstance::of(last);
         let until = next.map_or(log.end, |next| next.base_offset);
         let recorded = self.recorded.of(producer.id, last.last_offset());
         let from = match recorded {
@@ -122,7 +123,8 @@ impl Search<'_> {
     }
 
     fn add(&mut self, at: Offset, last: &BatchHeader, outcome: Outcome) {
-        let (producer, timestamp) = (ProducerInstance::of(last), last.max_timestamp);
+        let producer = ProducerInstance::of(last);
+        let timestamp = last.max_timestamp;
         self.taken.insert(at);
         self.markers.insert(at, RestoredMarker { producer, outcome, timestamp });
     }

@@ -30,7 +30,8 @@ pub(super) fn check_indexes(
     remote: &RemoteList,
     log: &mut LogPlan,
 ) -> Result<(), RepairError> {
-    let (segments, mut damaged) = (log.segments(), Vec::new());
+    let segments = log.segments();
+    let mut damaged = Vec::new();
     for index in log.transactions.saved.indexes.iter().filter(|it| segments.contains_key(&it.base)) {
         // Compaction removes an index before the checkpoint forgets it.
         if index.base >= log.cleaned_end

@@ -42,7 +42,8 @@ impl RecordedTransactions {
     /// Reads the indexes. Entries count even without a matching CRC: a damaged one is unlikely to name both the producer
     /// of an open transaction and a lost offset.
     pub(super) fn read(files: &SegmentFiles, log: &LogPlan) -> Result<Self, RepairError> {
-        let (saved, segments) = (&log.transactions.saved, log.segments());
+        let saved = &log.transactions.saved;
+        let segments = log.segments();
         let mut aborted = BTreeMap::new();
         for base in segments.keys().filter(|base| **base >= log.remote_end) {
             let is_damaged = log.transactions.damaged.contains(base);

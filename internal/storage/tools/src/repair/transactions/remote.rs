@@ -13,7 +13,9 @@ use crate::repair::{error::RepairError, log::LogPlan};
 /// # Errors
 /// If a lost index or marker may belong to a transaction with remote batches.
 pub(super) fn recorded_start(files: &SegmentFiles, log: &LogPlan) -> Result<LogTransactions, RepairError> {
-    let (saved, end, segments) = (&log.transactions.saved, log.remote_end, log.segments());
+    let saved = &log.transactions.saved;
+    let end = log.remote_end;
+    let segments = log.segments();
     if end <= log.cleaned_end || saved.end <= log.log_start {
         return Ok(LogTransactions::default());
     }

@@ -113,7 +113,8 @@ impl Backlog {
         let mut contents = self.lock();
         let first_line = contents.progress.read;
         if let Err(error) = contents.write(first_line, frames) {
-            (contents.open, contents.problem) = (None, Some(error));
+            contents.open = None;
+            contents.problem = Some(error);
             if !contents.keep_in_memory(frames) {
                 contents.dropped += count;
             }
@@ -158,7 +159,8 @@ impl Backlog {
     /// empty if the read found only damage, or lines that are already sent.
     pub fn peek(&self, mut fits: impl FnMut(&Line) -> bool) -> io::Result<Option<Batch>> {
         let contents = self.lock();
-        let (Progress { read, sent }, offset) = (contents.progress, contents.offset);
+        let Progress { read, sent } = contents.progress;
+        let offset = contents.offset;
         let mut batch = Batch { sent, offset, ..Batch::default() };
         let Some(part) =
             contents.parts.front().filter(|it| offset < it.bytes() || contents.is_first_complete())
@@ -197,7 +199,8 @@ impl Backlog {
     /// Removes the batch of the last `peek`.
     pub fn remove(&self, batch: &Batch) {
         let mut contents = self.lock();
-        (contents.progress.sent, contents.offset) = (batch.sent, batch.offset);
+        contents.progress.sent = batch.sent;
+        contents.offset = batch.offset;
         contents.save();
         if !contents.is_first_complete() {
             return;
@@ -253,7 +256,8 @@ impl Backlog {
     /// Updates how much of the limit the other folders use.
     pub fn measure_others(&self) {
         let contents = self.lock();
-        let (spool, own) = (contents.spool.clone(), contents.folder.as_ref().map(|it| it.path.clone()));
+        let spool = contents.spool.clone();
+        let own = contents.folder.as_ref().map(|it| it.path.clone());
         drop(contents);
         let bytes = folder::bytes(&spool, own.as_deref());
         self.lock().others_bytes = bytes;
@@ -319,7 +323,8 @@ impl Contents {
 
     /// Gives a part from memory its own file, if the disk has recovered.
     fn write_or_drop(&mut self, frames: Bytes) {
-        let (mut rest, sent) = (frames.clone(), self.progress.sent);
+        let mut rest = frames.clone();
+        let sent = self.progress.sent;
         let mut unsent = iter::from_fn(|| Line::decode(&mut rest, false)).filter(|it| it.number >= sent);
         self.open = None;
         if let Some(first) = unsent.next()
@@ -455,7 +460,8 @@ mod tests {
             let backlog = Backlog::create(&spool.0, 1 << 20).unwrap();
             append(&backlog, 0..3, 2);
             let path = backlog.lock().folder.as_ref().unwrap().file(0);
-            let (mut bytes, mut expected) = (fs::read(&path).unwrap(), vec![0, 1, 2]);
+            let mut bytes = fs::read(&path).unwrap();
+            let mut expected = vec![0, 1, 2];
             if is_cut {
                 bytes.truncate(at);
                 expected.splice(at / 30.., [at as i64 / 30 - 3]);

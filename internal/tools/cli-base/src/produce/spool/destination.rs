@@ -147,20 +147,23 @@ impl<'a> Destination<'a> {
 
     /// A function that accepts the lines of one batch.
     pub fn batch_limit(&self) -> impl FnMut(&Line) -> bool + use<> {
-        let (bytes_max, overhead) =
-            (self.batch_bytes.min(self.window.bytes()), self.layout.record_overhead());
+        let bytes_max = self.batch_bytes.min(self.window.bytes());
+        let overhead = self.layout.record_overhead();
         // Until the producer knows the topic, it needs much more memory for a record.
         let lines_max = if self.written == 0 { 1 } else { BATCH_LINES_MAX };
-        let (mut lines, mut bytes) = (0, 0);
+        let mut lines = 0;
+        let mut bytes = 0;
         move |line| {
-            (lines, bytes) = (lines + 1, bytes + overhead + line.text.len());
+            lines += 1;
+            bytes = bytes + overhead + line.text.len();
             lines <= lines_max && bytes <= bytes_max
         }
     }
 
     /// Returns when each line is written, or reported as dropped.
     pub async fn send(&mut self, lines: Vec<Line>) {
-        let (count, fixed) = (lines.len(), self.layout.fixed.clone());
+        let count = lines.len();
+        let fixed = self.layout.fixed.clone();
         let bytes =
             lines.iter().map(|it| it.text.len()).sum::<usize>() + count * self.layout.record_overhead();
         let began = Instant::now();
@@ -187,7 +190,8 @@ impl<'a> Destination<'a> {
     /// Returns the number of lines that are too large. Any other refusal concerns all lines, so they wait for a remedy.
     async fn deliver(&mut self, records: &mut dyn Iterator<Item = Record>) -> usize {
         let mut failed = self.attempt(records).await;
-        let (mut too_large, mut has_new_times) = (0, false);
+        let mut too_large = 0;
+        let mut has_new_times = false;
         loop {
             let count = failed.len();
             // The producer has split the batch into single records, unless it may be written.
@@ -221,7 +225,8 @@ impl<'a> Destination<'a> {
 
     /// Sends records, and returns those that have failed, in order.
     async fn attempt(&mut self, records: &mut dyn Iterator<Item = Record>) -> Vec<(Record, Error)> {
-        let (mut failed, partition) = (Vec::new(), self.partition);
+        let mut failed = Vec::new();
+        let partition = self.partition;
         while let Some(record) = records.next() {
             if let Err(rejected) = self.client.producer.try_send(Record { partition, ..record }) {
                 let error = rejected.error().clone();
@@ -281,7 +286,8 @@ impl<'a> Destination<'a> {
 
     /// The outer error is that of the request, and the inner one that of the topic.
     async fn describe_or_create(&self) -> Result<Result<TopicDescription, Error>, Error> {
-        let (kafka, names) = (&self.client.kafka, [self.layout.fixed.topic.to_string()]);
+        let kafka = &self.client.kafka;
+        let names = [self.layout.fixed.topic.to_string()];
         let describe = async || kafka.admin().describe_topics(&names).await.map(|mut it| it.remove(0).1);
         match describe().await? {
             Err(error) if error.kind() == ErrorKind::UnknownTopic => {

@@ -90,7 +90,9 @@ impl Folder {
         let mut bytes = [0; 20];
         File::open(self.path.join(PROGRESS)).ok()?.read_exact_at(&mut bytes, 0).ok()?;
         let mut fields = &bytes[..];
-        let (read, sent, crc) = (fields.get_u64(), fields.get_u64(), fields.get_u32());
+        let read = fields.get_u64();
+        let sent = fields.get_u64();
+        let crc = fields.get_u32();
         (crc == checksum(&bytes[..16])).then_some(Progress { read, sent })
     }
 

@@ -38,8 +38,10 @@ impl Line {
     pub fn decode(window: &mut Bytes, has_more: bool) -> Option<Self> {
         while window.len() >= HEADER_BYTES {
             let mut header = &window[MARK.len()..];
-            let (crc, length) = (header.get_u32(), header.get_u32() as usize);
-            let (number, read_at_ms) = (header.get_u64(), header.get_i64());
+            let crc = header.get_u32();
+            let length = header.get_u32() as usize;
+            let number = header.get_u64();
+            let read_at_ms = header.get_i64();
             if window.starts_with(MARK) && length <= LINE_BYTES_MAX && number < NUMBER_MAX {
                 match window.get(MARK.len() + 4..HEADER_BYTES + length) {
                     Some(checked) if checksum(checked) == crc => {

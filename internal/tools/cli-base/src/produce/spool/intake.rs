@@ -82,8 +82,13 @@ impl Intake {
         let is_pipe = file.metadata().is_ok_and(|it| it.file_type().is_fifo() || it.file_type().is_socket());
         let patience = if is_pipe { PATIENCE } else { Duration::MAX };
         let mut reader = input::reader(file, false);
-        let (mut frames, mut pushed, mut number, mut read_at_ms) = (Vec::new(), 0, 0, 0);
-        let (mut interrupted_at, mut outcome, mut has_paused) = (None, Ok(()), false);
+        let mut frames = Vec::new();
+        let mut pushed = 0;
+        let mut number = 0;
+        let mut read_at_ms = 0;
+        let mut interrupted_at = None;
+        let mut outcome = Ok(());
+        let mut has_paused = false;
         loop {
             let next = splitter.next()?;
             let record = match (&next, &mut joiner) {

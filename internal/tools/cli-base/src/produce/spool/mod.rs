@@ -101,7 +101,8 @@ pub async fn run(directory: &Path, flags: &Flags, context: &Context) -> Result {
         compression: flags.compression.clone(),
         request_bytes_max: super::record_bytes_max(context),
     };
-    let (line_bytes_max, can_wait) = (layout.line_bytes_max()?, file.metadata().is_ok_and(|it| it.is_file()));
+    let line_bytes_max = layout.line_bytes_max()?;
+    let can_wait = file.metadata().is_ok_and(|it| it.is_file());
     let splitter = Splitter::any_lines(flags.delimiter.as_ref(), flags.exact, line_bytes_max);
     let joiner = flags.multiline.clone().map(|pattern| Joiner::new(pattern, line_bytes_max));
     let end_time = if context.has_own_timeout() { context.timeout() } else { END_TIME };
@@ -110,7 +111,9 @@ pub async fn run(directory: &Path, flags: &Flags, context: &Context) -> Result {
     let (report_start, start) = mpsc::channel();
     let intake = Arc::new(Intake::default());
     let has_waited = Arc::new(AtomicBool::new(false));
-    let (filled, signals, is_alive) = (intake.clone(), interrupt.clone(), has_waited.clone());
+    let filled = intake.clone();
+    let signals = interrupt.clone();
+    let is_alive = has_waited.clone();
     spawn("input", move || {
         if start.recv_timeout(START_TIME) == Err(RecvTimeoutError::Disconnected) {
             return;
@@ -139,7 +142,9 @@ pub async fn run(directory: &Path, flags: &Flags, context: &Context) -> Result {
             own.sync();
         }
     })?;
-    let (own, arrived, signals) = (command.own.clone(), command.arrived.clone(), interrupt.clone());
+    let own = command.own.clone();
+    let arrived = command.arrived.clone();
+    let signals = interrupt.clone();
     let (report_end, end) = oneshot::channel();
     spawn("disk", move || {
         // Returns false if the input must not wait.
@@ -172,7 +177,8 @@ pub async fn run(directory: &Path, flags: &Flags, context: &Context) -> Result {
     context.check(command.own.close().map_err(|error| Failure::other(command.write_problem(&error))));
     warning::flush();
 
-    let (written, dropped) = (destination.written, destination.refused + command.own.dropped() as usize);
+    let written = destination.written;
+    let dropped = destination.refused + command.own.dropped() as usize;
     let left = if is_all_sent { 0 } else { folder::bytes(&command.spool, None) as usize };
     if flags.quiet && dropped + left == 0 {
         return Ok(());
@@ -211,7 +217,8 @@ impl Spooler {
     async fn send(&self, destination: &mut Destination<'_>) -> bool {
         // Connecting first gives the previous command of a restarted service the time to leave its folder.
         destination.connect().await;
-        let (mut unreadable, mut unremoved) = (Warning::default(), Warning::default());
+        let mut unreadable = Warning::default();
+        let mut unremoved = Warning::default();
         // A backlog stays locked until it is closed, so the lines on a read-only disk are sent only once.
         let mut adopted = Vec::new();
         loop {
@@ -300,7 +307,9 @@ impl Spooler {
         interrupt: &Interrupt,
         context: &Context,
     ) {
-        let (mut end, mut warning, mut is_interrupted) = (pin!(end), Warning::default(), false);
+        let mut end = pin!(end);
+        let mut warning = Warning::default();
+        let mut is_interrupted = false;
         let read = loop {
             let ended = timeout(CHECK_INTERVAL, &mut end).await;
             if let Some(error) = self.own.take_problem() {

@@ -103,7 +103,8 @@ impl Crash {
 
     /// Returns `None` if the line is no part of this crash.
     fn continued_by(self, line: &[u8]) -> Option<Self> {
-        let (text, is_detail) = (line.trim_ascii(), line.is_empty() || is_indented(line));
+        let text = line.trim_ascii();
+        let is_detail = line.is_empty() || is_indented(line);
         match self {
             Self::RustPlace { lines_left: left @ 2.. }
                 if !line.starts_with(RUST_BACKTRACE) && !begins(line, &RUST_ENDS) =>

@@ -45,9 +45,11 @@ pub fn run_if_asked(flags: &Flags) -> Option<ExitCode> {
 
 /// Returns the program's exit code when it has ended, and the logger has ended too.
 fn supervise(own: &[OsString], words: &[OsString], flags: &Flags) -> io::Result<u8> {
-    let (mut signals, (output, writer)) = (Signals::listen()?, io::pipe()?);
+    let mut signals = Signals::listen()?;
+    let (output, writer) = io::pipe()?;
     let (lines, to_logger) = Outlet::new(LOGGER_PATIENCE)?;
-    let (mut outlets, mut printer) = (vec![to_logger], None);
+    let mut outlets = vec![to_logger];
+    let mut printer = None;
     if flags.tee {
         let (copies, to_printer) = Outlet::new(TEE_PATIENCE)?;
         printer = Some(Printer::start(copies)?);
@@ -57,7 +59,9 @@ fn supervise(own: &[OsString], words: &[OsString], flags: &Flags) -> io::Result<
     let copy = writer.try_clone()?;
     // The logger comes first. A program that suspends its job could stop it in the middle of its start, and that start would never end.
     let started = start_logger(own, &lines, flags);
-    let (mut logger, mut lines, mut code) = (started.as_ref().ok().copied(), Some(lines), 0);
+    let mut logger = started.as_ref().ok().copied();
+    let mut lines = Some(lines);
+    let mut code = 0;
     let child = Command::new(&words[0]).args(&words[1..]).stdout(copy).stderr(writer).spawn();
     if let (Err(_), Some(logger)) = (&child, logger) {
         let _ = kill_process(logger, Signal::KILL);

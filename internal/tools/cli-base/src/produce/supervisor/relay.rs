@@ -73,7 +73,8 @@ impl Relay {
         let relay = Self(ended_at.clone());
         thread::Builder::new().name("relay".into()).spawn(move || {
             let mut output = input::reader(File::from(OwnedFd::from(output)), false);
-            let (mut buffer, mut warning) = (vec![0; READ_BYTES], Warning::default());
+            let mut buffer = vec![0; READ_BYTES];
+            let mut warning = Warning::default();
             while ended_at.get().is_none_or(|it| it.elapsed() < AFTERMATH_MAX) {
                 match output.read(&mut buffer) {
                     Ok(0) => return,

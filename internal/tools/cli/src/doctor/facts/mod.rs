@@ -122,7 +122,8 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
         BTreeSet::from_iter(reached.iter().map(|it| &it.address)).len() == description.brokers.len();
     let (call, connect) =
         if is_all_reached { (context.timeout(), patience) } else { (patience, patience / 4) };
-    let (call, connect) = (milliseconds(call), milliseconds(connect));
+    let call = milliseconds(call);
+    let connect = milliseconds(connect);
     let seeds = match network.single_broker() {
         Some((_, seeds)) => seeds,
         None => reached.iter().map(|it| &*it.address).collect::<Vec<_>>().join(","),
@@ -153,7 +154,8 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
         topics.gaps.extend(topics.known.is_empty().then(|| "topics that this user may not describe".into()));
         groups.gaps.extend(groups.known.is_empty().then(|| "groups that this user may not describe".into()));
     }
-    let (settings, disks) = (Partial::of(settings), Partial::of(disks));
+    let settings = Partial::of(settings);
+    let disks = Partial::of(disks);
     if hides_topics(&admin, &topics.known, &disks.known).await {
         topics.gaps.push("topics that this user may not describe".into());
         groups.gaps.push("the lag in topics that this user may not describe".into());
@@ -221,7 +223,8 @@ impl<T: DeserializeOwned> Partial<(i32, T)> {
     /// Sends one of Ottla's own calls to each broker. `noun` names the answer in messages.
     async fn of_brokers(admin: &Admin, mut ids: Vec<i32>, call: &str, noun: &str) -> Self {
         ids.sort();
-        let (mut all, call) = (Self::unknown(Vec::new()), serde_json::Value::from(call));
+        let mut all = Self::unknown(Vec::new());
+        let call = serde_json::Value::from(call);
         let answers =
             futures_util::future::join_all(ids.iter().map(|id| operator::call(admin, *id, &call))).await;
         for (id, answer) in ids.into_iter().zip(answers) {
@@ -305,7 +308,8 @@ async fn transactions(
     topics: &Partial<TopicDescription>,
     reached: &[i32],
 ) -> Partial<OpenTransaction> {
-    let (mut partitions, mut is_complete) = (Vec::new(), topics.gaps.is_empty());
+    let mut partitions = Vec::new();
+    let mut is_complete = topics.gaps.is_empty();
     for topic in &topics.known {
         for it in &topic.partitions {
             let is_reached = it.leader.is_some_and(|leader| reached.contains(&leader));
@@ -329,7 +333,8 @@ async fn group_ids(admin: &Admin) -> (Partial<GroupListing>, Vec<GroupListing>) 
         Err(error) => return (Partial::unknown(vec![error.to_string()]), Vec::new()),
     };
     let gaps = list.failures.iter().map(|(id, error)| format!("the groups of broker {id}: {error}"));
-    let (mut ids, mut share_ids) = (Partial::unknown(gaps.collect()), Vec::new());
+    let mut ids = Partial::unknown(gaps.collect());
+    let mut share_ids = Vec::new();
     for group in list.groups {
         match group.group_type.as_deref() {
             None | Some("classic" | "consumer" | "streams") => ids.known.push(group),

@@ -44,7 +44,8 @@ pub async fn send(context: &Context, seeds: (&str, &str), topic: &str, limit: Du
         ("isolation.level", "read_uncommitted"),
     ];
     let kafka = context.client(&[("client.id", KEY)], &overrides)?;
-    let (producer, mut consumer) = (kafka.producer().build()?, kafka.consumer().build()?);
+    let producer = kafka.producer().build()?;
+    let mut consumer = kafka.consumer().build()?;
     let value = format!(r#"{{"probe":"{}"}}"#, jiff::Timestamp::now());
 
     let start = Instant::now();
@@ -52,7 +53,8 @@ pub async fn send(context: &Context, seeds: (&str, &str), topic: &str, limit: Du
         .send(Record::new(topic.to_owned()).key(KEY).value(value.clone()))
         .await
         .map_err(Error::from)?;
-    let (write, partition) = (start.elapsed(), written.partition);
+    let write = start.elapsed();
+    let partition = written.partition;
     let unread = |reason: &str| {
         Failure::other(format!("the record was written to partition {partition}, but {reason}"))
     };

@@ -51,7 +51,8 @@ impl Watch {
         terminal::take_over_progress();
         // Share groups go on reading while their assignments change.
         let ids = RefCell::new(group_ids(admin).await.0);
-        let (mut watch, start) = (Self::default(), Instant::now());
+        let mut watch = Self::default();
+        let start = Instant::now();
         // Listing waits for dead brokers, and must not delay the samples.
         let listing = async {
             loop {
@@ -61,7 +62,8 @@ impl Watch {
         };
         let sampling = async {
             loop {
-                let (now, total) = (start.elapsed().as_secs(), duration.as_secs());
+                let now = start.elapsed().as_secs();
+                let total = duration.as_secs();
                 terminal::progress(&format!("Watching the groups: {now} of {total} s"));
                 let asked = Vec::from_iter(ids.borrow().known.iter().map(|it| it.id.clone()));
                 let mut sample = Partial::of(admin.describe_groups(asked).await);
@@ -103,7 +105,8 @@ impl Watch {
             if is_settled(&group) {
                 history.settled_at = now;
             }
-            (history.unsettled, history.last) = (now - history.settled_at, group);
+            history.unsettled = now - history.settled_at;
+            history.last = group;
         }
     }
 }

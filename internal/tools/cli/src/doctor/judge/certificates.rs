@@ -20,7 +20,8 @@ pub fn expiry(facts: &Facts, ottla: Commands<'_>) -> Option<Check> {
             all.push((address.clone(), subject.clone(), *expiry));
         }
     }
-    let (first, now) = (all.iter().map(|(_, _, expiry)| *expiry).min()?, facts.certificates.now);
+    let first = all.iter().map(|(_, _, expiry)| *expiry).min()?;
+    let now = facts.certificates.now;
     let mut check = Check::new("certificate", format!("the earliest {}", first.describe(now)));
     let own_subject = format!("CN={RENEWED_NAME}");
     // The broker's condition names the reason.

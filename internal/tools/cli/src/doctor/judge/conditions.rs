@@ -128,7 +128,8 @@ fn check_of(code: &str) -> &'static str {
 fn named<'a>(checks: &'a mut Vec<Check>, name: &'static str, cluster: &Cluster) -> &'a mut Check {
     let at = checks.iter().position(|it| it.name() == name).unwrap_or(checks.len());
     if at == checks.len() {
-        let (answers, brokers) = (cluster.conditions.known.len(), cluster.description.brokers.len());
+        let answers = cluster.conditions.known.len();
+        let brokers = cluster.description.brokers.len();
         let check = Check::new(name, format!("reported by {answers} of {}", counted(brokers, "broker")));
         checks.push(if name == "certificate" { check.with_early_warnings() } else { check });
     }

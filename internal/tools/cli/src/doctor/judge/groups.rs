@@ -153,7 +153,8 @@ pub fn verdict(
     };
     let is_running = *members > 0 || cluster.http_queues.contains(id);
     let uncommitted = uncommitted(progress).unwrap_or(0);
-    let (known, has_unlisted) = (group.lag(), &|code: &str| cluster.conditions.has_unlisted(code));
+    let known = group.lag();
+    let has_unlisted = &|code: &str| cluster.conditions.has_unlisted(code);
     let verdict = judge(&Look { is_queue, is_running, known, uncommitted, limit, is_reported, has_unlisted });
     if verdict == Verdict::Unknown {
         check.skip(&[format!(

@@ -180,7 +180,8 @@ pub fn advertised(facts: &Facts, ottla: Commands<'_>) -> Check {
         || format!("ottla serve --advertise {}", quoted(dialled.map_or("HOST:PORT", String::as_str)));
     let mut owners = HashMap::new();
     for broker in &cluster.brokers {
-        let (subject, address) = (format!("broker {}", broker.id), &broker.address);
+        let subject = format!("broker {}", broker.id);
+        let address = &broker.address;
         if let Some(other) = owners.insert(address, broker.id) {
             check.find(
                 &ADVERTISED_ELSEWHERE,
@@ -264,7 +265,8 @@ fn expired(location: &str) -> String {
 /// The fault behind a failed first contact, and the flags to try next.
 fn diagnose(error: &Error, protocol: &str) -> (&'static Fault, String) {
     const LOGIN: &str = " -X sasl.username=USER -X sasl.password=PASSWORD";
-    let (has_tls, has_sasl) = (protocol.ends_with("SSL"), protocol.starts_with("SASL"));
+    let has_tls = protocol.ends_with("SSL");
+    let has_sasl = protocol.starts_with("SASL");
     let switch = |tls: bool, sasl: bool| {
         format!(
             " -X security.protocol={}{}",

@@ -47,7 +47,8 @@ const BACKLOG_WITHOUT_MEMBERS: Fault = Fault {
 
 /// Checks the share groups and the schedules. `None` if the cluster has neither.
 pub fn all(cluster: &Cluster, lag_max: Option<i64>, ottla: Commands<'_>) -> Option<Check> {
-    let (groups, routes) = (&cluster.share_groups, &cluster.routes);
+    let groups = &cluster.share_groups;
+    let routes = &cluster.routes;
     let schedules = routes.known.iter().filter(|it| !it.has_dead_letters).count();
     let gaps = [&groups.gaps[..], &routes.gaps[..]].concat();
     if groups.known.is_empty() && schedules == 0 && gaps.is_empty() {

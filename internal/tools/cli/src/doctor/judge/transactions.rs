@@ -28,7 +28,8 @@ pub fn open(cluster: &Cluster, age_max: Duration, ottla: Commands<'_>) -> Check 
                 if let Some(age) = described.start_timestamp.and_then(excess)
                     && producers.remove(&it.producer.id)
                 {
-                    let (age, timeout) = (age.as_secs(), described.timeout.as_secs());
+                    let age = age.as_secs();
+                    let timeout = described.timeout.as_secs();
                     let partitions = counted(described.partitions.len(), "partition");
                     let detail = format!("open for {age} s of at most {timeout} s, in {partitions}");
                     check.find(

@@ -88,9 +88,11 @@ pub async fn run(flags: &Flags, registry: &BrokerRegistry, context: &Context) ->
         }
         write::run(&plan, &contents, registry, context)?;
     }
-    let (subjects, unchanged) = (contents.subjects().len(), contents.versions.len() - plan.changes.len());
-    let (added, configs, modes) =
-        (plan.changes.len() - plan.updated, contents.configs.len(), contents.modes.len());
+    let subjects = contents.subjects().len();
+    let unchanged = contents.versions.len() - plan.changes.len();
+    let added = plan.changes.len() - plan.updated;
+    let configs = contents.configs.len();
+    let modes = contents.modes.len();
     let columns =
         &["subjects", "added", "updated", "unchanged", "only_here", "levels", "modes", "highest_id"];
     let row =
@@ -111,8 +113,9 @@ pub async fn run(flags: &Flags, registry: &BrokerRegistry, context: &Context) ->
 impl Flags {
     /// The settings of the source, if it has its own.
     fn source(&self, context: &Context) -> Result<Option<Context>> {
-        let (from, profile, file) =
-            (self.from.clone(), self.from_profile.clone(), self.from_properties.clone());
+        let from = self.from.clone();
+        let profile = self.from_profile.clone();
+        let file = self.from_properties.clone();
         let is_other = from.is_some() || profile.is_some() || file.is_some();
         let timeout = context.has_own_timeout().then(|| context.timeout());
         is_other

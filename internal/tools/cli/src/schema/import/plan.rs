@@ -30,12 +30,14 @@ impl<'a> Plan<'a> {
             BTreeMap::from_iter(present.iter().map(|it| ((it.subject.clone(), it.number), it)));
         let by_id = BTreeMap::from_iter(present.iter().map(|it| (it.id, it)));
         let only_here = by_subject_version.keys().filter(|it| !source.versions.contains_key(it)).count();
-        let (mut plan, mut firsts) = (Self { only_here, ..Self::default() }, BTreeMap::new());
+        let mut plan = Self { only_here, ..Self::default() };
+        let mut firsts = BTreeMap::new();
         let mut available = BTreeSet::from_iter(by_subject_version.keys().cloned());
         for version in in_order(source) {
-            let (subject_version, id) = ((version.subject.clone(), version.number), version.id);
-            let (first, here) =
-                (*firsts.entry(id).or_insert(version), by_subject_version.get(&subject_version));
+            let subject_version = (version.subject.clone(), version.number);
+            let id = version.id;
+            let first = *firsts.entry(id).or_insert(version);
+            let here = by_subject_version.get(&subject_version);
             let conflict = if let Some(here) = here.filter(|it| it.id != id) {
                 Some(format!("has the id {id} in the source, but {} here", here.id))
             } else if !are_alike(&first.schema, &version.schema) {
@@ -95,7 +97,8 @@ fn references(version: &Version) -> impl Iterator<Item = SubjectVersion> {
 
 /// Each version follows its references. The order of ids is not enough, because the source may have imported them too.
 fn in_order(source: &Contents) -> Vec<&Version> {
-    let (mut ordered, mut seen) = (Vec::new(), BTreeSet::new());
+    let mut ordered = Vec::new();
+    let mut seen = BTreeSet::new();
     let mut stack = Vec::from_iter(source.versions.values().rev().map(|it| (it, false)));
     while let Some((version, is_ready)) = stack.pop() {
         if is_ready {

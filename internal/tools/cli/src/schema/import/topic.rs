@@ -50,7 +50,8 @@ pub async fn read(topic: &str, context: &Context) -> Result<Contents> {
 
 impl Replay {
     fn take(&mut self, record: &Record) -> Result {
-        let (topic, offset) = (record.topic(), record.offset());
+        let topic = record.topic();
+        let offset = record.offset();
         if *self.partition.get_or_insert(record.partition()) != record.partition() {
             return Err(Failure::usage(format!(
                 "topic {topic} has records in several partitions, so their order is lost"
@@ -89,8 +90,8 @@ impl Replay {
             }
             self.last_seq = key.seq;
         }
-        let (contents, subject) =
-            (&mut self.contents, unqualified(key.subject.as_deref().unwrap_or_default()));
+        let contents = &mut self.contents;
+        let subject = unqualified(key.subject.as_deref().unwrap_or_default());
         match (&*key.keytype, value) {
             ("SCHEMA", Some(value)) => replace(contents, serde_json::from_value(value.into())?, offset),
             ("SCHEMA", None) => {
@@ -123,7 +124,8 @@ impl Replay {
 
 /// Two leaders of a registry can write different schemas under one version. Confluent's registry then keeps the first text of an id.
 fn replace(contents: &mut Contents, version: Version, offset: i64) {
-    let (subject, number) = (unqualified(&version.subject), version.number);
+    let subject = unqualified(&version.subject);
+    let number = version.number;
     let warn = |what: String| {
         terminal::note(&format!(
             "Warning: the record at offset {offset} gives version {number} of {subject:?} {what}."

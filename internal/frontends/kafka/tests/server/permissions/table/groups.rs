@@ -91,7 +91,8 @@ pub(super) const ENTRIES: &[Entry] = &[
         needs: &[((Read, Group, GROUP), NO_GROUP_PERMISSION)],
         ask: |it| {
             // A valid request would wait for other members.
-            let (group_id, session_timeout_ms) = (it.group.into(), -1);
+            let group_id = it.group.into();
+            let session_timeout_ms = -1;
             let request = JoinGroupRequest { group_id, session_timeout_ms, ..JoinGroupRequest::default() };
             Some(it.call(&request).error_code)
         },
@@ -111,7 +112,8 @@ pub(super) const ENTRIES: &[Entry] = &[
         needs: &[((Read, Group, GROUP), NO_GROUP_PERMISSION)],
         ask: |it| {
             let members = (it.version >= 3).then(MemberIdentity::default);
-            let (group_id, members) = (it.group.into(), members.into_iter().collect());
+            let group_id = it.group.into();
+            let members = members.into_iter().collect();
             let request = LeaveGroupRequest { group_id, members, ..LeaveGroupRequest::default() };
             Some(it.call(&request).error_code)
         },

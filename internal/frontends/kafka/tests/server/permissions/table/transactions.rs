@@ -133,7 +133,8 @@ pub(super) const ENTRIES: &[Entry] = &[
         from: 0,
         needs: &[((Read, Topic, TOPIC), NO_TOPIC_PERMISSION)],
         ask: |it| {
-            let (name, partition_indexes) = (it.topic(), vec![0]);
+            let name = it.topic();
+            let partition_indexes = vec![0];
             let topic = describe_producers::TopicRequest { name, partition_indexes, ..Default::default() };
             let request =
                 DescribeProducersRequest { topics: vec![topic], ..DescribeProducersRequest::default() };

@@ -54,9 +54,12 @@ impl Files {
     /// Flushes the logs, writes a checkpoint, and pins its files.
     pub fn snapshot(&self) -> io::Result<Snapshot> {
         *self.seen_damage.lock() = self.store.scrub.damage.ranges();
-        let (sequence, (answer, answered)) = (self.flush(), mpsc::channel());
+        let sequence = self.flush();
+        let (answer, answered) = mpsc::channel();
         let LogStore { logs, readers, queues, .. } = &*self.store;
-        let (logs, readers, removals) = (logs.clone(), readers.clone(), queues.removals.clone());
+        let logs = logs.clone();
+        let readers = readers.clone();
+        let removals = queues.removals.clone();
         *self.store.queues.checkpoint.request.lock() = Some(CheckpointRequest {
             sequence,
             then: Box::new(move |written| {
@@ -141,7 +144,8 @@ impl Files {
     /// Returns a sequence before which all WAL files are in segments, or postponed.
     fn flush(&self) -> u64 {
         let LogStore { ring, inbox, logs, queues, .. } = &*self.store;
-        let (before, logs) = (ring.pressure().active, logs.all());
+        let before = ring.pressure().active;
+        let logs = logs.all();
         if !self.is_disk_full() && logs.iter().any(|log| log.view(|view| !view.tail.is_empty())) {
             inbox.send(Control::NextFile);
             self.wait(NEXT_FILE_LIMIT, &|| ring.pressure().active > before);

@@ -107,7 +107,8 @@ impl<'a> FileReader<'a> {
     /// Reads at most `max` further bytes.
     pub fn read(&mut self, max: usize) -> Result<Vec<u8>, FileError> {
         self.check_needed()?;
-        let (from, mut bytes) = (self.copy.len, vec![0; self.rest().min(max as u64) as usize]);
+        let from = self.copy.len;
+        let mut bytes = vec![0; self.rest().min(max as u64) as usize];
         self.copy.len += bytes.len() as u64;
         let Some(file) = self.file.clone() else { return Ok(bytes) };
         let is_whole = is_intact(file.read_at(&mut bytes, from).map(|read| read == bytes.len()))?;
@@ -230,7 +231,8 @@ impl<'a> FileReader<'a> {
                 Ok(len > 0 || self.next_batch.1 == Some(listed.end))
             }
             Origin::Segment(.., Some(expected)) => {
-                let (mut bytes, mut crc) = (vec![0; PIECE.min(len as usize)], 0);
+                let mut bytes = vec![0; PIECE.min(len as usize)];
+                let mut crc = 0;
                 for at in (0..len).step_by(PIECE) {
                     let read = file.read_at(&mut bytes[..PIECE.min((len - at) as usize)], at)?;
                     crc = crc32c::crc32c_append(crc, &bytes[..read]);

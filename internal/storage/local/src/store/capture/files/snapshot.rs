@@ -100,7 +100,9 @@ impl Snapshot {
         removals: &Arc<Removals>,
     ) -> Option<Self> {
         let mut coverage = Coverage { layout: layout(logs, readers), closed: Vec::new() };
-        let (mut groups, mut ends, mut starts) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+        let mut groups = Vec::new();
+        let mut ends = BTreeMap::new();
+        let mut starts = BTreeMap::new();
         for (id, saved) in written.current().logs.iter() {
             // A log that the start has not recovered keeps its copy as it is.
             let log = logs.lock().get(id).cloned();
@@ -120,13 +122,15 @@ impl Snapshot {
 
     /// The checkpoint as a file with one frame. It comes from the disk, because the checkpointer remembers no producers.
     pub fn read_checkpoint(&self) -> io::Result<Vec<u8>> {
-        let (mut bytes, mut whole) = (vec![0; self.checkpoint.1 as usize], Checkpoint::default());
+        let mut bytes = vec![0; self.checkpoint.1 as usize];
+        let mut whole = Checkpoint::default();
         self.checkpoint.0.read_at(&mut bytes, 0)?;
         if decode_frames(&bytes, Path::new(""), |_, frame| whole.apply(frame)).ok() != Some(bytes.len()) {
             return Err(io::Error::new(ErrorKind::InvalidData, "the checkpoint is damaged"));
         }
         drop(bytes);
-        let (mut file, logs) = (BytesMut::new(), std::mem::take(&mut whole.logs));
+        let mut file = BytesMut::new();
+        let logs = std::mem::take(&mut whole.logs);
         let mut frame = whole.to_increment();
         frame.changed.extend(logs);
         encode_header(&mut file);
@@ -142,7 +146,8 @@ impl FileGroup {
         readers: &Arc<Readers>,
         coverage: &mut Coverage,
     ) -> Self {
-        let (mut pinned, mut segments) = (Vec::new(), Vec::new());
+        let mut pinned = Vec::new();
+        let mut segments = Vec::new();
         let last = saved.active.map(|active| active.base);
         log.view(|view| {
             for (at, segment) in view.segments.iter().enumerate().filter(|(_, it)| Some(it.base()) <= last) {
@@ -246,7 +251,8 @@ fn add_segment(
     files: &mut Vec<LocalFile>,
 ) {
     let Some(segment) = listed.segment.upgrade() else { return };
-    let (base, generation) = (segment.base(), generation(&segment));
+    let base = segment.base();
+    let generation = generation(&segment);
     let file = |part, len, crc| LocalFile {
         name: FileName::Segment(log.id(), base, part),
         len,
