@@ -145,8 +145,8 @@ impl RecordWriter {
     #[inline]
     fn limits_for(&self, topic: &Topic, checks: Checks) -> ProduceLimits {
         let settings = &topic.settings;
-        let mut limits = ProduceLimits::default();
-        limits.key_required = checks.keys && settings.compaction.is_some();
+        let key_required = checks.keys && settings.compaction.is_some();
+        let mut limits = ProduceLimits { key_required, ..ProduceLimits::default() };
         if checks.size {
             limits.size_max = settings.max_message_bytes as usize;
         }
