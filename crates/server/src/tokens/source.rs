@@ -208,32 +208,28 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_is_asked_first() {
-        for status in [200, 403] {
-            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-            let variables =
-                [("https_proxy".into(), format!("http://me:secret@{}", listener.local_addr().unwrap()))];
-            let (sender, heads) = std::sync::mpsc::channel();
-            thread::spawn(move || {
-                let mut client = listener.accept().unwrap().0;
-                let lines = BufReader::new(&client).lines().map(Result::unwrap);
-                let head = Vec::from_iter(lines.take_while(|line| !line.is_empty())).join("\n");
-                sender.send(head.clone()).unwrap();
-                write!(client, "HTTP/1.1 {status} -\r\n\r\n").unwrap();
-                if status == 200 {
-                    let server = TcpStream::connect(head.split(' ').nth(1).unwrap()).unwrap();
-                    thread::scope(|scope| {
-                        scope.spawn(|| io::copy(&mut &client, &mut &server));
-                        let _ = io::copy(&mut &server, &mut &client);
-                    });
-                }
+    fn a_proxy_carries_the_request() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let variables =
+            [("https_proxy".into(), format!("http://me:secret@{}", listener.local_addr().unwrap()))];
+        let (sender, heads) = std::sync::mpsc::channel();
+        thread::spawn(move || {
+            let mut client = listener.accept().unwrap().0;
+            let lines = BufReader::new(&client).lines().map(Result::unwrap);
+            let head = Vec::from_iter(lines.take_while(|line| !line.is_empty())).join("\n");
+            sender.send(head.clone()).unwrap();
+            write!(client, "HTTP/1.1 200 -\r\n\r\n").unwrap();
+            let server = TcpStream::connect(head.split(' ').nth(1).unwrap()).unwrap();
+            thread::scope(|scope| {
+                scope.spawn(|| io::copy(&mut &client, &mut &server));
+                let _ = io::copy(&mut &server, &mut &client);
             });
-            // The server takes only one connection.
-            let document = Issuer::new("k1").document().into_bytes();
-            assert!(answer("200 OK", document, true, &variables).unwrap().has_id("k1"));
-            let head = heads.try_recv().unwrap();
-            assert!(head.starts_with("CONNECT localhost:") && head.contains("Basic bWU6c2VjcmV0"), "{head}");
-        }
+        });
+        // The server takes only one connection.
+        let document = Issuer::new("k1").document().into_bytes();
+        assert!(answer("200 OK", document, true, &variables).unwrap().has_id("k1"));
+        let head = heads.try_recv().unwrap();
+        assert!(head.starts_with("CONNECT localhost:") && head.contains("Basic bWU6c2VjcmV0"), "{head}");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Gets small documents and posts data over HTTP, within limits of time and size.
 //!
-//! There are no redirects, and no proxies unless the caller asks for them. Each request has its own connection.
+//! There are no redirects, no retries, and no proxies unless the caller asks for them. Each request has its own connection.
 
 use std::{
     error::Error,
@@ -11,23 +11,19 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use http_body_util::{BodyExt, Full};
-use hyper::{
-    HeaderMap, Method, Request, Uri,
-    body::{Bytes, Incoming},
-    client::conn::http1,
+use bytes::Bytes;
+use http::{
+    HeaderMap, Uri,
     header::{self, HeaderValue},
 };
-use hyper_rustls::HttpsConnector;
-use hyper_util::client::legacy::connect::HttpConnector;
+use reqwest::{Client, ClientBuilder, RequestBuilder, Url, redirect, retry};
 use rustls::{ClientConfig, pki_types::CertificateDer};
 use tokio::{
     runtime::Builder,
     sync::watch,
-    task::AbortHandle,
-    time::{Instant, timeout, timeout_at},
+    time::{Instant, timeout_at},
 };
-use tower_service::Service;
+use tower::util::MapResultLayer;
 
 use crate::{
     proxy::Proxies,
@@ -42,19 +38,14 @@ const LOOKUP_END_MAX: Duration = Duration::from_millis(100);
 const HEADERS_MAX: usize = 1000;
 
 type Cause = Box<dyn Error + Send + Sync>;
-type Stream = <HttpsConnector<HttpConnector> as Service<Uri>>::Response;
 
 /// The headers and the body of a POST request.
 type Post = (HeaderMap, Bytes);
 
-/// Closes a connection when it is dropped. Otherwise a server that does not read would keep it open.
-struct Connection(AbortHandle);
-
-impl Drop for Connection {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
-}
+/// Ends a probe as soon as its connection is open.
+#[derive(Debug, thiserror::Error)]
+#[error("connected")]
+struct Connected;
 
 /// A client. Its clones are cancelled together.
 #[derive(Clone, Debug)]
@@ -102,8 +93,22 @@ pub enum HttpError {
 
 /// Parses a URL that a client can call.
 pub fn check_url(url: &str) -> Result<Uri, UrlError> {
-    let uri = url.parse::<Uri>().ok().filter(has_valid_address);
+    let uri = url.parse::<Uri>().ok().filter(|it| has_valid_address(it) && Url::parse(url).is_ok());
     uri.filter(|it| matches!(it.scheme_str(), Some("http" | "https"))).ok_or(UrlError::Invalid)
+}
+
+/// The start of every HTTP client. It follows no redirect, repeats no request, and ignores the process's variables for proxies.
+pub fn client_builder(tls: ClientConfig, proxies: Option<Proxies>) -> ClientBuilder {
+    let builder = Client::builder()
+        .tls_backend_preconfigured(tls)
+        .redirect(redirect::Policy::none())
+        .retry(retry::never())
+        .http1_max_headers(HEADERS_MAX)
+        .no_proxy();
+    match proxies {
+        Some(proxies) => builder.proxy(proxies.into()),
+        None => builder,
+    }
 }
 
 impl HttpError {
@@ -134,7 +139,7 @@ impl HttpClient {
         Ok(Self::new(roots, timeout, body_bytes_max))
     }
 
-    /// Sends the requests for `https` through these proxies. If a proxy fails, the client connects directly.
+    /// Sends the requests through these proxies.
     #[must_use]
     pub fn with_proxies(self, proxies: Proxies) -> Self {
         Self { proxies: Some(Arc::new(proxies)), ..self }
@@ -174,7 +179,12 @@ impl HttpClient {
 
     /// Opens a connection, and closes it without a request. The caller must limit the time.
     pub async fn probe(&self, url: &str) -> Result<(), HttpError> {
-        self.connect(url.parse::<Uri>().map_err(failed)?).await.map(drop)
+        let url = Url::parse(url).map_err(failed)?;
+        let client = self.builder().connector_layer(MapResultLayer::new(hang_up)).build().map_err(failed)?;
+        match client.get(url.clone()).send().await {
+            Err(error) if !innermost(&error).is::<Connected>() => Err(self.unanswered(&url, error)),
+            _ => Ok(()),
+        }
     }
 
     /// Makes all running and later requests fail at once.
@@ -189,22 +199,48 @@ impl HttpClient {
         login: Option<&[u8]>,
         post: Option<Post>,
     ) -> Result<Response, HttpError> {
-        let uri = url.parse::<Uri>().map_err(failed)?;
-        let request = request(&uri, accept, login, post).map_err(failed)?;
+        let url = Url::parse(url).map_err(failed)?;
+        let client = self.builder().build().map_err(failed)?;
+        let mut headers = HeaderMap::new();
+        headers.insert(header::ACCEPT, accept.parse().map_err(failed)?);
+        if let Some(login) = login {
+            let value = format!("Basic {}", STANDARD.encode(login));
+            headers.insert(header::AUTHORIZATION, value.parse().map_err(failed)?);
+        }
+        let request = match post {
+            Some((own, body)) => {
+                // Otherwise an empty body would have no length, which some servers refuse.
+                headers.insert(header::CONTENT_LENGTH, body.len().into());
+                headers.extend(own);
+                client.post(url.clone()).body(body)
+            }
+            None => client.get(url.clone()),
+        };
         let mut is_cancelled = self.is_cancelled.subscribe();
         tokio::select! {
             biased;
             _ = is_cancelled.wait_for(|it| *it) => Err(failed("the request was cancelled")),
-            response = self.exchange(uri, request) => response,
+            response = self.exchange(&url, request.headers(headers)) => response,
         }
     }
 
-    async fn exchange(&self, uri: Uri, request: Request<Full<Bytes>>) -> Result<Response, HttpError> {
+    fn builder(&self) -> ClientBuilder {
+        let builder = client_builder(ClientConfig::clone(&self.tls), self.proxies.as_deref().cloned())
+            .user_agent(concat!("ottla/", env!("CARGO_PKG_VERSION")))
+            .pool_max_idle_per_host(0)
+            // It ends before the request's time does, so that the caller learns that nothing was sent.
+            .connect_timeout(self.timeout - self.timeout / 100);
+        // Otherwise a server that does not read would keep the connection open after the request has ended.
+        #[cfg(target_os = "linux")]
+        let builder = builder.tcp_user_timeout(self.timeout);
+        builder
+    }
+
+    async fn exchange(&self, url: &Url, request: RequestBuilder) -> Result<Response, HttpError> {
         let deadline = Instant::now() + self.timeout;
         let late = |_| HttpError::Timeout(self.timeout);
-        let stream = timeout_at(deadline, self.connect(uri)).await.map_err(late)??;
-        let (response, _connection) =
-            timeout_at(deadline, Self::send(stream, request)).await.map_err(late)?.map_err(failed)?;
+        let response = timeout_at(deadline, request.send()).await.map_err(late)?;
+        let response = response.map_err(|error| self.unanswered(url, error))?;
         let status = response.status().as_u16();
         let retry_after = retry_after(response.headers());
         Ok(Response {
@@ -214,56 +250,38 @@ impl HttpClient {
         })
     }
 
-    async fn connect(&self, uri: Uri) -> Result<Stream, HttpError> {
-        let proxies = self.proxies.as_ref().filter(|_| uri.scheme_str() == Some("https"));
-        let Some(tunnel) = proxies.and_then(|it| it.tunnel(&uri)) else {
-            return self.connect_directly(uri).await;
+    fn unanswered(&self, url: &Url, error: reqwest::Error) -> HttpError {
+        if !error.is_connect() {
+            return failed(error.without_url());
+        }
+        let certificate = CertificateFault::of(&error);
+        let why = match certificate {
+            // rustls prints this reason in its form for debugging.
+            Some(CertificateFault::OldVersion) => {
+                "the server's certificate has X.509 version 1, and HTTPS needs version 3 with a subjectAltName"
+                    .into()
+            }
+            _ if error.is_timeout() => "the connection timed out".into(),
+            _ => innermost(&error).to_string(),
         };
-        let tunneling = HttpsConnector::from((tunnel, self.tls.clone())).call(uri.clone());
-        let why = match timeout(self.timeout / 2, tunneling).await {
-            Ok(Ok(stream)) => return Ok(stream),
-            Ok(Err(error)) => not_connected(error).to_string(),
-            Err(_) => "no response".into(),
-        };
-        // Version 0.6.0 ignored proxies, so a variable may name one that cannot reach this server.
-        self.connect_directly(uri).await.map_err(|error| HttpError::NotConnected {
-            why: format!("through the proxy: {why}; without it: {error}"),
-            certificate: error.certificate_fault(),
-        })
+        let has_proxy = self.proxies.as_ref().is_some_and(|it| it.applies_to(url));
+        let why = if has_proxy { format!("through the proxy: {why}") } else { why };
+        HttpError::NotConnected { why, certificate }
     }
 
-    async fn connect_directly(&self, uri: Uri) -> Result<Stream, HttpError> {
-        let mut tcp = HttpConnector::new();
-        tcp.enforce_http(false);
-        // The connector divides this time among the addresses of the host.
-        tcp.set_connect_timeout(Some(self.timeout));
-        let stream = HttpsConnector::from((tcp, self.tls.clone())).call(uri).await;
-        stream.map_err(not_connected)
-    }
-
-    async fn send(
-        stream: Stream,
-        request: Request<Full<Bytes>>,
-    ) -> Result<(hyper::Response<Incoming>, Connection), Cause> {
-        let (mut sender, connection) =
-            http1::Builder::new().max_headers(HEADERS_MAX).handshake(stream).await?;
-        let connection = Connection(tokio::spawn(connection).abort_handle());
-        Ok((sender.send_request(request).await?, connection))
-    }
-
-    async fn body(&self, mut response: hyper::Response<Incoming>) -> Result<Vec<u8>, HttpError> {
+    async fn body(&self, mut response: reqwest::Response) -> Result<Vec<u8>, HttpError> {
         let is_chunked = |it: &HeaderValue| it.as_bytes().to_ascii_lowercase().ends_with(b"chunked");
         let ends_at_close = match response.headers().get_all(header::TRANSFER_ENCODING).iter().next_back() {
             Some(encoding) => !is_chunked(encoding),
             None => !response.headers().contains_key(header::CONTENT_LENGTH),
         };
         let mut body = Vec::new();
-        while let Some(frame) = response.frame().await {
-            match frame {
-                Ok(frame) => body.extend_from_slice(&frame.into_data().unwrap_or_default()),
+        while let Some(chunk) = response.chunk().await.transpose() {
+            match chunk {
+                Ok(chunk) => body.extend_from_slice(&chunk),
                 // Many servers close the connection without ending TLS.
                 Err(_) if ends_at_close => break,
-                Err(error) => return Err(failed(error)),
+                Err(error) => return Err(failed(error.without_url())),
             }
             if body.len() > self.body_bytes_max {
                 return Err(HttpError::TooLarge(self.body_bytes_max));
@@ -273,32 +291,8 @@ impl HttpClient {
     }
 }
 
-fn request(
-    uri: &Uri,
-    accept: &str,
-    login: Option<&[u8]>,
-    post: Option<Post>,
-) -> Result<Request<Full<Bytes>>, Cause> {
-    let (authority, path) = uri.authority().zip(uri.path_and_query()).ok_or("the URL has no host")?;
-    let (user, host) = authority
-        .as_str()
-        .rsplit_once('@')
-        .map_or((None, authority.as_str()), |(user, host)| (Some(user), host));
-    let default_port = if uri.scheme_str() == Some("https") { ":443" } else { ":80" };
-    let mut request = Request::get(path.to_string())
-        .header(header::HOST, host.strip_suffix(default_port).unwrap_or(host))
-        .header(header::USER_AGENT, concat!("ottla/", env!("CARGO_PKG_VERSION")))
-        .header(header::ACCEPT, accept);
-    let user = user.map(|user| if user.contains(':') { user.into() } else { format!("{user}:") });
-    let user = user.map(|user: String| Vec::from_iter(percent_encoding::percent_decode_str(&user)));
-    if let Some(login) = login.or(user.as_deref()) {
-        request = request.header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(login)));
-    }
-    let Some((headers, body)) = post else { return Ok(request.body(Full::default())?) };
-    let mut request =
-        request.method(Method::POST).header(header::CONTENT_LENGTH, body.len()).body(Full::new(body))?;
-    request.headers_mut().extend(headers);
-    Ok(request)
+fn hang_up<C>(connection: Result<C, Cause>) -> Result<C, Cause> {
+    connection.and(Err(Connected.into()))
 }
 
 /// The parser takes a wrong port for none, which would send the requests to the default port.
@@ -320,22 +314,12 @@ fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     })
 }
 
-/// Keeps the innermost cause. The others only name the step that failed.
 fn failed(error: impl Into<Cause>) -> HttpError {
     let error: Cause = error.into();
-    let causes = iter::successors(Some(&*error as &(dyn Error + 'static)), |&error| error.source());
-    HttpError::Failed(causes.last().map(ToString::to_string).unwrap_or_default())
+    HttpError::Failed(innermost(&*error).to_string())
 }
 
-fn not_connected(error: Cause) -> HttpError {
-    let certificate = CertificateFault::of(&*error);
-    let why = match certificate {
-        // rustls prints this reason in its form for debugging.
-        Some(CertificateFault::OldVersion) => {
-            "the server's certificate has X.509 version 1, and HTTPS needs version 3 with a subjectAltName"
-                .into()
-        }
-        _ => failed(error).to_string(),
-    };
-    HttpError::NotConnected { why, certificate }
+/// The other causes only name the step that failed, or the URL.
+fn innermost<'a>(error: &'a (dyn Error + 'static)) -> &'a (dyn Error + 'static) {
+    iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error)
 }

@@ -24,9 +24,9 @@ mod proxy;
 mod tls;
 mod verify;
 
+pub use ::http::{Uri, header};
 pub use expiry::{Expiry, RENEWAL_DAYS, RENEWED_NAME};
-pub use http::{HttpClient, HttpError, Response, UrlError, check_url};
-pub use hyper::{Uri, header};
+pub use http::{HttpClient, HttpError, Response, UrlError, check_url, client_builder};
 pub use keystore::{Keystore, KeystoreError, Passwords};
 pub use pem::{Pem, PemError, read_file, to_pem};
 pub use presented::presented_certificates;

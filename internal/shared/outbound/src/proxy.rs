@@ -1,19 +1,20 @@
-//! The usual variables for proxies. Only an `http://` proxy that allows CONNECT is used.
+//! The usual variables for proxies. Only an `http://` proxy is used, and a failing one is never bypassed.
 
-use std::{net::IpAddr, time::Duration};
+use std::{fmt, net::Ipv4Addr, sync::Arc};
 
-use hyper::Uri;
-use hyper_util::client::{
-    legacy::connect::{HttpConnector, proxy::Tunnel},
-    proxy::matcher::Matcher,
-};
-
-/// How long a proxy may take to accept a connection.
-const CONNECT_MAX: Duration = Duration::from_secs(2);
+use hyper_util::client::proxy::matcher::Matcher;
+use reqwest::{Proxy, Url};
 
 /// Chooses the proxy for a URL.
-#[derive(Debug)]
-pub struct Proxies(Matcher);
+#[derive(Clone)]
+pub struct Proxies {
+    matcher: Arc<Matcher>,
+    /// The URLs of the proxies for `http` and for `https`. They may have passwords.
+    http: String,
+    https: String,
+    /// The URLs whose servers never get a proxy.
+    direct: Vec<Url>,
+}
 
 impl Proxies {
     /// The variables named in `preferred` take precedence over `HTTP_PROXY`, `HTTPS_PROXY` and `ALL_PROXY`.
@@ -25,21 +26,42 @@ impl Proxies {
             names.iter().find_map(value).map(|(_, value)| value.clone()).unwrap_or_default()
         };
         let proxy = |usual| first(&[preferred, &[usual, "ALL_PROXY"]].concat());
-        let matcher = Matcher::builder().http(proxy("HTTP_PROXY")).https(proxy("HTTPS_PROXY"));
-        Self(matcher.no(first(&["NO_PROXY"])).build_lossy())
+        let http = proxy("HTTP_PROXY");
+        let https = proxy("HTTPS_PROXY");
+        let matcher = Matcher::builder().http(http.clone()).https(https.clone()).no(first(&["NO_PROXY"]));
+        Self { matcher: Arc::new(matcher.build_lossy()), http, https, direct: Vec::new() }
     }
 
-    /// A connector that leads through the proxy, if the variables ask for one. It takes 443 for a missing port.
-    pub fn tunnel(&self, uri: &Uri) -> Option<Tunnel<HttpConnector>> {
+    /// Connects directly to the servers of these URLs.
+    #[must_use]
+    pub fn except<'a>(self, urls: impl Iterator<Item = &'a str>) -> Self {
+        Self { direct: urls.filter_map(|url| url.parse().ok()).collect(), ..self }
+    }
+
+    /// Whether the requests for a URL go through a proxy.
+    pub fn applies_to(&self, url: &Url) -> bool {
         // The services that give a machine or a container its credentials have such addresses.
-        let is_link_local = uri.host()? == "metadata.google.internal"
-            || uri.host()?.parse().is_ok_and(|ip| matches!(ip, IpAddr::V4(ip) if ip.is_link_local()));
-        let proxy =
-            self.0.intercept(uri).filter(|it| !is_link_local && it.uri().scheme_str() == Some("http"))?;
-        let mut tcp = HttpConnector::new();
-        tcp.set_nodelay(true);
-        tcp.set_connect_timeout(Some(CONNECT_MAX));
-        let tunnel = Tunnel::new(proxy.uri().clone(), tcp);
-        Some(proxy.basic_auth().into_iter().cloned().fold(tunnel, Tunnel::with_auth))
+        let is_link_local = url.host_str().is_some_and(|host| {
+            host == "metadata.google.internal" || host.parse::<Ipv4Addr>().is_ok_and(|ip| ip.is_link_local())
+        });
+        let proxy = url.as_str().parse().ok().and_then(|uri| self.matcher.intercept(&uri));
+        proxy.is_some_and(|it| it.uri().scheme_str() == Some("http"))
+            && !is_link_local
+            && self.direct.iter().all(|it| it.origin() != url.origin())
+    }
+}
+
+impl From<Proxies> for Proxy {
+    fn from(proxies: Proxies) -> Self {
+        Self::custom(move |url| {
+            let proxy = if url.scheme() == "https" { &proxies.https } else { &proxies.http };
+            proxies.applies_to(url).then(|| proxy.clone())
+        })
+    }
+}
+
+impl fmt::Debug for Proxies {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Proxies").finish_non_exhaustive()
     }
 }

@@ -1,14 +1,14 @@
 //! Requests to a server on the loopback interface.
 
 use std::{
-    io::{BufRead, BufReader, Write},
+    io::{BufRead, BufReader, Read, Write},
     net::TcpListener,
     sync::Arc,
     thread,
     time::Duration,
 };
 
-use ottla_outbound::{CertificateDer, CertificateFault, HttpClient, HttpError, Response};
+use ottla_outbound::{CertificateDer, CertificateFault, HttpClient, HttpError, Proxies, Response};
 use rustls::{
     ServerConfig, ServerConnection, StreamOwned, crypto::aws_lc_rs, pki_types::PrivatePkcs8KeyDer,
     sign::CertifiedKey,
@@ -43,7 +43,10 @@ fn check(user: &str, answer: &str) -> (String, Result<Response, HttpError>) {
 fn a_user_in_the_url_becomes_a_header() {
     for (user, login) in [("u:p@", "dTpw"), ("u@", "dTo="), ("u:%2F@", "dTov")] {
         let (head, _) = check(user, "");
-        assert!(head.starts_with("GET /?a=b HTTP/1.1\r\nhost: 127.0.0.1:"), "{head}");
+        assert!(
+            head.starts_with("GET /?a=b HTTP/1.1\r\n") && head.contains("\r\nhost: 127.0.0.1:"),
+            "{head}"
+        );
         assert!(head.contains(&format!("authorization: Basic {login}\r\n")), "{head}");
     }
 }
@@ -80,6 +83,61 @@ fn a_request_to_a_silent_server_times_out_or_is_cancelled() {
         assert_eq!(request.join().unwrap().unwrap_err().to_string(), "the request was cancelled");
     });
     assert!(matches!(client(Duration::from_millis(20)).get(&url, "*/*", None), Err(HttpError::Timeout(_))));
+}
+
+#[test]
+fn a_stalled_handshake_has_sent_nothing() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("https://{}/secret", listener.local_addr().unwrap());
+    let error = HttpClient::new(Vec::new(), Duration::from_secs(1), 4).get(&url, "*/*", None).unwrap_err();
+    assert!(matches!(error, HttpError::NotConnected { .. }), "{error:?}");
+    assert_eq!(error.to_string(), "the connection timed out");
+}
+
+#[tokio::test]
+async fn a_probe_connects_and_sends_nothing() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    let client = HttpClient::new(Vec::new(), Duration::from_secs(30), 4);
+    client.probe(&format!("http://{address}/jobs")).await.unwrap();
+    assert_eq!(listener.accept().unwrap().0.read(&mut [0]).unwrap(), 0);
+
+    thread::spawn(move || drop(listener.accept()));
+    let error = client.probe(&format!("https://{address}/secret")).await.unwrap_err();
+    assert!(matches!(&error, HttpError::NotConnected { why, .. } if !why.contains("secret")), "{error:?}");
+}
+
+#[test]
+fn the_variables_decide_which_servers_get_the_proxy() {
+    let variables =
+        [("http_proxy", "proxy:3128"), ("ALL_PROXY", "socks5://proxy"), ("NO_PROXY", ".inside.test")];
+    let variables = variables.map(|(name, value)| (name.into(), value.into()));
+    let proxies = Proxies::new(&variables, &[]).except(["http://tokens.test:81/a"].into_iter());
+    for (url, expected) in [
+        ("http://outside.test/a", true),
+        ("https://outside.test/a", false),
+        ("http://a.inside.test", false),
+        ("http://tokens.test:81/b", false),
+        ("http://tokens.test/a", true),
+        ("http://169.254.1.1", false),
+    ] {
+        assert_eq!(proxies.applies_to(&url.parse().unwrap()), expected, "{url}");
+    }
+}
+
+#[test]
+fn a_failing_proxy_is_reported_and_not_bypassed() {
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+    let variables = [("HTTPS_PROXY".into(), format!("http://me:secret@{}", proxy.local_addr().unwrap()))];
+    thread::spawn(move || drop(proxy.accept()));
+    let client =
+        HttpClient::new(Vec::new(), Duration::from_secs(30), 4).with_proxies(Proxies::new(&variables, &[]));
+    let url = format!("https://{}/secret", server.local_addr().unwrap());
+    let error = client.get(&url, "*/*", None).unwrap_err().to_string();
+    assert!(error.starts_with("through the proxy: ") && !error.contains("secret"), "{error}");
+    server.set_nonblocking(true).unwrap();
+    assert!(server.accept().is_err());
 }
 
 #[test]

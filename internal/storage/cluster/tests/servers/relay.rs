@@ -55,10 +55,6 @@ async fn serve(
         return client.read_to_end(&mut Vec::new()).await.map(drop);
     }
     let mut server = TcpStream::connect(server).await?;
-    if head.starts_with("CONNECT") {
-        client.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await?;
-    } else {
-        server.write_all(head.replace("\r\n\r\n", "\r\nConnection: close\r\n\r\n").as_bytes()).await?;
-    }
+    server.write_all(head.replace("\r\n\r\n", "\r\nConnection: close\r\n\r\n").as_bytes()).await?;
     copy_bidirectional(&mut client, &mut server).await.map(drop)
 }
