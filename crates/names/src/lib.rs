@@ -3,10 +3,8 @@
 //! | module | contents |
 //! |---|---|
 //! | `names` | [`Names`]: the system's resolver, and the addresses that were found last |
-//! | `name_servers` | asks the servers of `/etc/resolv.conf` if the system's resolver stalls |
 //! | `query` | one question to one name server |
 
-mod name_servers;
 mod names;
 mod query;
 

@@ -1,29 +1,23 @@
-//! Chooses between the system's resolver, the name servers, and the addresses that were found last.
+//! Asks the system's resolver, and remembers the addresses that it found last.
 //!
-//! The system's resolver comes first, because only it knows all sources of names. But it waits 5 s for each silent server, and for
-//! each search domain again. So if it stalls, [the servers are asked directly](super::name_servers). If they do not answer in time,
-//! the last addresses are used, unless a server has denied the name.
+//! The resolver waits 5 s for each silent name server, and for each search domain again. If it stalls or fails, the last addresses are
+//! used, unless it has reported that the name does not exist.
 
 use std::{
     collections::HashMap,
     io,
-    net::{IpAddr, SocketAddr, ToSocketAddrs},
-    pin::pin,
+    net::{IpAddr, SocketAddr},
     sync::Arc,
     thread,
     time::Duration,
 };
 
+use dns_lookup::{AddrInfoHints, LookupErrorKind, SockType, getaddrinfo};
 use parking_lot::Mutex;
-use tokio::{
-    sync::watch,
-    time::{sleep, timeout},
-};
+use tokio::{sync::watch, time::timeout};
 
-use super::name_servers::{self, Verdict};
-
-/// How long the system's resolver may take alone. The name servers then get as long, before the last addresses are used.
-const PATIENCE: Duration = Duration::from_millis(500);
+/// How long the resolver may take before the last addresses are used.
+const PATIENCE: Duration = Duration::from_secs(1);
 /// With more names than this, all are forgotten.
 const NAMES_MAX: usize = 4096;
 
@@ -32,6 +26,7 @@ type Found = Vec<SocketAddr>;
 /// The outcome of the system's resolver, once it has one.
 type Lookup = watch::Receiver<Option<Result<Found, Arc<io::Error>>>>;
 
+/// An error of the kind `NotFound` means that the name does not exist.
 type Resolver = fn(&str) -> io::Result<Found>;
 
 /// The outcome of a lookup.
@@ -47,7 +42,7 @@ pub struct Addresses {
 #[derive(Debug, Default)]
 pub struct Names {
     known: Arc<Mutex<HashMap<String, Name>>>,
-    /// Replaces the system's resolver. No name server is asked then.
+    /// Replaces the system's resolver.
     resolver: Option<Resolver>,
 }
 
@@ -59,7 +54,7 @@ struct Name {
 }
 
 impl Names {
-    /// For tests: asks this function instead of the system and its name servers.
+    /// For tests: asks this function instead of the system.
     pub fn with_resolver(resolver: fn(&str) -> io::Result<Vec<SocketAddr>>) -> Self {
         Self { resolver: Some(resolver), ..Self::default() }
     }
@@ -67,7 +62,7 @@ impl Names {
     /// The addresses of a host. The caller limits the time.
     ///
     /// # Errors
-    /// The error of the system's resolver, if no other source has an address.
+    /// The error of the system's resolver, if the name does not exist or has no remembered address.
     pub async fn look_up(&self, host: &str, port: u16) -> io::Result<Addresses> {
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(current(vec![SocketAddr::new(ip, port)]));
@@ -77,18 +72,7 @@ impl Names {
             let outcome = lookup.wait_for(Option::is_some).await.ok().and_then(|it| it.clone());
             outcome.ok_or(io::ErrorKind::Interrupted)?.map_err(|error| io::Error::new(error.kind(), error))
         };
-        let servers = async {
-            let verdict = if self.resolver.is_some() { Verdict::Down } else { name_servers::ask(host).await };
-            if let Some(name) = self.known.lock().get_mut(host) {
-                match &verdict {
-                    Verdict::Found(ips) => name.last = without_port(ips),
-                    Verdict::NotFound => name.last.clear(),
-                    Verdict::Down => {}
-                }
-            }
-            verdict
-        };
-        let mut found = choose(system, servers, last).await?;
+        let mut found = choose(system, last).await?;
         found.all.iter_mut().for_each(|address| address.set_port(port));
         Ok(found)
     }
@@ -119,14 +103,16 @@ impl Names {
         let (tell, lookup) = watch::channel(None);
         let shared = self.known.clone();
         let host = host.to_owned();
-        let resolver = self.resolver.unwrap_or(|host| (host, 0).to_socket_addrs().map(Vec::from_iter));
+        let resolver = self.resolver.unwrap_or(ask_system);
         // A runtime would wait for its own blocking threads when it ends.
         thread::Builder::new().name("ottla-lookup".into()).spawn(move || {
             let outcome = resolver(&host).map_err(Arc::new);
             if let Some(name) = shared.lock().get_mut(&host) {
                 name.lookup = None;
-                if let Ok(found) = &outcome {
-                    name.last.clone_from(found);
+                match &outcome {
+                    Ok(found) => name.last.clone_from(found),
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => name.last.clear(),
+                    Err(_) => {}
                 }
             }
             tell.send_replace(Some(outcome));
@@ -136,44 +122,28 @@ impl Names {
     }
 }
 
-/// Decides between the three sources of addresses. `servers` starts only if `system` is slow, or fails for a known name.
-async fn choose(
-    system: impl Future<Output = io::Result<Found>>,
-    servers: impl Future<Output = Verdict>,
-    last: Found,
-) -> io::Result<Addresses> {
-    let mut system = pin!(system);
-    let error = match timeout(PATIENCE, &mut system).await {
-        Ok(Err(error)) if !last.is_empty() => Some(error),
-        Ok(outcome) => return outcome.map(current),
-        Err(_) => None,
-    };
-    let substitute = async {
-        let verdict = tokio::select! {
-            verdict = servers => verdict,
-            () = sleep(PATIENCE), if !last.is_empty() => Verdict::Down,
-        };
-        match verdict {
-            Verdict::Found(ips) => Some(current(without_port(&ips))),
-            Verdict::Down if !last.is_empty() => Some(Addresses { all: last.clone(), are_remembered: true }),
-            Verdict::Down | Verdict::NotFound => None,
+/// Unlike the standard library, this tells a name that does not exist from a failure.
+fn ask_system(host: &str) -> io::Result<Found> {
+    let hints = AddrInfoHints { socktype: SockType::Stream.into(), ..AddrInfoHints::default() };
+    let found = getaddrinfo(Some(host), None, Some(hints)).map_err(|error| match error.kind() {
+        // macOS also reports these while its name servers are down.
+        LookupErrorKind::NoName | LookupErrorKind::NoData if cfg!(target_os = "linux") => {
+            io::Error::new(io::ErrorKind::NotFound, error)
         }
-    };
-    let mut substitute = pin!(substitute);
-    if let Some(error) = error {
-        return substitute.await.ok_or(error);
+        _ => io::Error::other(error),
+    })?;
+    found.map(|it| it.map(|it| it.sockaddr)).collect()
+}
+
+/// Decides between the resolver's outcome and the last addresses.
+async fn choose(system: impl Future<Output = io::Result<Found>>, last: Found) -> io::Result<Addresses> {
+    if last.is_empty() {
+        return system.await.map(current);
     }
-    let outcome = tokio::select! {
-        biased;
-        outcome = &mut system => outcome,
-        found = &mut substitute => return match found {
-            Some(found) => Ok(found),
-            None => system.await.map(current),
-        },
-    };
-    match outcome {
-        Err(error) if !last.is_empty() => substitute.await.ok_or(error),
-        outcome => outcome.map(current),
+    match timeout(PATIENCE, system).await {
+        Ok(Ok(found)) => Ok(current(found)),
+        Ok(Err(error)) if error.kind() == io::ErrorKind::NotFound => Err(error),
+        Ok(Err(_)) | Err(_) => Ok(Addresses { all: last, are_remembered: true }),
     }
 }
 
@@ -181,48 +151,60 @@ fn current(all: Found) -> Addresses {
     Addresses { all, are_remembered: false }
 }
 
-fn without_port(ips: &[IpAddr]) -> Found {
-    ips.iter().map(|ip| SocketAddr::new(*ip, 0)).collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use tokio::time::Instant;
+    use std::{
+        io::ErrorKind::{NotFound, Other},
+        sync::atomic::{AtomicUsize, Ordering},
+    };
+
+    use tokio::time::{Instant, sleep};
 
     use super::*;
 
+    fn addresses(number: u8) -> Found {
+        vec![([192, 0, 2, number], 0).into()]
+    }
+
     #[tokio::test(start_paused = true)]
-    async fn dead_name_servers_cost_a_second_and_a_denied_name_has_no_address() {
-        let ip = |number| IpAddr::from([192, 0, 2, number]);
-        let system = Some(1);
-        let servers = Some(2);
-        let last = Some(3);
-        let found = || Verdict::Found(vec![ip(2)]);
-        for (system_ms, from_system, servers_ms, verdict, known, expected) in [
-            (400, system, 0, found(), last, (system, 400)),
-            (5000, system, 10, found(), None, (servers, 510)),
-            (5000, system, 10, Verdict::NotFound, last, (system, 5000)),
-            (5000, system, 3000, Verdict::Down, None, (system, 5000)),
-            (20_000, None, 3000, Verdict::Down, last, (last, 1000)),
-            (700, None, 3000, Verdict::Down, last, (last, 1000)),
-            (0, None, 10, Verdict::Down, last, (last, 10)),
-            (0, None, 10, Verdict::NotFound, last, (None, 10)),
-            (0, None, 10, found(), None, (None, 0)),
+    async fn dead_name_servers_cost_a_second_if_the_name_is_known() {
+        for (system_ms, from_system, last, expected, expected_ms) in [
+            (900, Ok(1), Some(2), Ok(1), 900),
+            (5000, Ok(1), None, Ok(1), 5000),
+            (5000, Ok(1), Some(2), Ok(2), 1000),
+            (10, Err(Other), Some(2), Ok(2), 10),
+            (10, Err(Other), None, Err(Other), 10),
+            (10, Err(NotFound), Some(2), Err(NotFound), 10),
         ] {
-            let addresses = |number: Option<u8>| without_port(number.map(ip).as_slice());
             let system = async {
                 sleep(Duration::from_millis(system_ms)).await;
-                from_system.map(|it| addresses(Some(it))).ok_or(io::ErrorKind::NotFound.into())
-            };
-            let servers = async {
-                sleep(Duration::from_millis(servers_ms)).await;
-                verdict
+                from_system.map(addresses).map_err(io::Error::from)
             };
             let start = Instant::now();
-            let chosen = choose(system, servers, addresses(known)).await.ok();
-            assert_eq!(chosen.as_ref().is_some_and(|it| it.are_remembered), expected.0 == last);
-            let chosen = chosen.map(|it| it.all).unwrap_or_default();
-            assert_eq!((chosen, start.elapsed().as_millis()), (addresses(expected.0), expected.1));
+            let chosen = choose(system, last.map(addresses).unwrap_or_default()).await;
+            let expected = expected.map(|it| Addresses { all: addresses(it), are_remembered: it == 2 });
+            assert_eq!(chosen.map_err(|error| error.kind()), expected);
+            assert_eq!(start.elapsed().as_millis(), expected_ms);
         }
+    }
+
+    #[tokio::test]
+    async fn a_name_that_does_not_exist_is_forgotten() {
+        static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
+        let names = Names::with_resolver(|_| match LOOKUPS.fetch_add(1, Ordering::Relaxed) {
+            0 => Ok(addresses(1)),
+            2 => Err(NotFound.into()),
+            _ => Err(Other.into()),
+        });
+        for expected in [Ok(false), Ok(true), Err(NotFound), Err(Other)] {
+            let found = names.look_up("kafka", 0).await;
+            assert_eq!(found.map(|it| it.are_remembered).map_err(|error| error.kind()), expected);
+        }
+    }
+
+    #[test]
+    fn the_system_finds_localhost() {
+        let found = ask_system("localhost").unwrap();
+        assert!(!found.is_empty() && found.iter().all(|it| it.ip().is_loopback()), "{found:?}");
     }
 }

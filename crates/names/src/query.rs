@@ -20,10 +20,8 @@ const ATTEMPT_TIME: Duration = Duration::from_millis(700);
 
 /// The answer of a server that works.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Answer {
-    /// Whether the name has no records of any type.
-    pub(crate) is_unknown: bool,
-    pub(crate) addresses: Vec<IpAddr>,
+struct Answer {
+    addresses: Vec<IpAddr>,
     /// The valid host names in its PTR records.
     names: Vec<String>,
 }
@@ -50,8 +48,8 @@ pub fn names_in(message: &[u8]) -> Option<Vec<String>> {
     Some(read(&Packet::parse(message).ok()?).names)
 }
 
-pub(crate) async fn ask(server: SocketAddr, name: &str, kind: TYPE) -> io::Result<Answer> {
-    let Ok(name) = Name::new(name) else { return Ok(Answer { is_unknown: true, ..Answer::default() }) };
+async fn ask(server: SocketAddr, name: &str, kind: TYPE) -> io::Result<Answer> {
+    let Ok(name) = Name::new(name) else { return Ok(Answer::default()) };
     // The id and the port are random, so that answers are hard to forge.
     let mut query = Packet::new_query(RandomState::new().hash_one(server) as u16);
     query.set_flags(PacketFlag::RECURSION_DESIRED);
@@ -95,7 +93,7 @@ fn outcome(message: &[u8], query: &Packet<'_>) -> Option<io::Result<Answer>> {
 }
 
 fn read(packet: &Packet<'_>) -> Answer {
-    let mut answer = Answer { is_unknown: packet.rcode() == RCODE::NameError, ..Answer::default() };
+    let mut answer = Answer::default();
     for record in &packet.answers {
         match &record.rdata {
             RData::A(it) => answer.addresses.push(Ipv4Addr::from(it.address).into()),

@@ -55,7 +55,7 @@ impl Links {
         Self::with_names(config, Names::default())
     }
 
-    /// For tests: asks this function instead of the system and its name servers.
+    /// For tests: asks this function instead of the system.
     ///
     /// # Errors
     /// The same as [`Links::new`].
