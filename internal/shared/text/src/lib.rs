@@ -2,17 +2,23 @@
 //!
 //! Modules:
 //! - `properties` reads Java's properties, `jaas` its login configuration, `units` sizes and times, and `home` a leading tilde.
+//! - `amounts` writes counts, sizes and times, `shell` quotes words, and `spelling` finds the name that was meant.
 //! - `regex` counts the Unicode classes of a regular expression.
 //! - `urls` removes the secret parts of URLs from a message.
 
+pub mod amounts;
 pub mod home;
 pub mod jaas;
 pub mod properties;
 pub mod regex;
+pub mod shell;
+pub mod spelling;
 pub mod units;
 pub mod urls;
 
 use std::fmt;
+
+const NOT_UTF16: NotText = NotText { line: 1, fault: "the file starts like UTF-16, but is not valid UTF-16" };
 
 /// The reason why a file is not text.
 #[derive(Debug, Eq, PartialEq)]
@@ -40,8 +46,8 @@ pub enum Fallback {
 /// Decodes UTF-8, and UTF-16 with a byte-order mark. Removes the mark.
 pub fn decode(bytes: Vec<u8>, fallback: Fallback) -> Result<String, NotText> {
     match *bytes {
-        [0xff, 0xfe, ref rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, ref rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xff, 0xfe, ref rest @ ..] => String::from_utf16le(rest).map_err(|_| NOT_UTF16),
+        [0xfe, 0xff, ref rest @ ..] => String::from_utf16be(rest).map_err(|_| NOT_UTF16),
         [0xef, 0xbb, 0xbf, ref rest @ ..] => utf8(rest.into(), fallback),
         _ => utf8(bytes, fallback),
     }
@@ -58,22 +64,6 @@ fn utf8(bytes: Vec<u8>, fallback: Fallback) -> Result<String, NotText> {
             Err(NotText { line, fault: "this line is not UTF-8, but perhaps Latin-1 or Windows-1252" })
         }
     }
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, NotText> {
-    let (pairs, rest) = bytes.as_chunks::<2>();
-    let mut text = String::with_capacity(bytes.len() / 2);
-    for char in char::decode_utf16(pairs.iter().copied().map(unit)) {
-        match char {
-            Ok(char) => text.push(char),
-            Err(_) => return Err(not_utf16(&text)),
-        }
-    }
-    if rest.is_empty() { Ok(text) } else { Err(not_utf16(&text)) }
-}
-
-fn not_utf16(before: &str) -> NotText {
-    NotText { line: line_at_end(before), fault: "the file starts like UTF-16, but this line is not" }
 }
 
 /// Text has no NUL. UTF-16 without a byte-order mark has many.
@@ -134,9 +124,9 @@ mod tests {
         assert!(refused(&unmarked).fault.contains("UTF-16 without a byte-order mark"));
         let mut odd = in_utf16("a\nb", u16::to_le_bytes);
         odd.push(b'c');
-        assert_eq!(refused(&odd).line, 2);
+        assert_eq!(refused(&odd), NOT_UTF16);
         // An unpaired surrogate.
-        assert_eq!(refused(&[0xff, 0xfe, b'\n', 0, 0, 0xd8]).line, 2);
+        assert_eq!(refused(&[0xff, 0xfe, b'\n', 0, 0, 0xd8]), NOT_UTF16);
     }
 
     #[test]
