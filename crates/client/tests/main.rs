@@ -19,7 +19,6 @@ mod groups;
 mod isolation;
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod leaks;
-mod old_programs;
 mod outages;
 mod producer;
 mod producer_faults;

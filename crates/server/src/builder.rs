@@ -44,6 +44,7 @@ impl Builder {
     }
 
     /// Uses this storage, instead of a data directory.
+    #[doc(hidden)]
     pub fn storage(mut self, storage: Box<dyn Storage>) -> Self {
         self.parts.storage = Some(storage);
         self

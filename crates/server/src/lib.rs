@@ -42,7 +42,7 @@
 // - `listener_security`, `certificates`, `cluster_certificate`, `renewal` and `tokens` secure the listeners. `secured_data` refuses an open
 //   start.
 
-// The hidden items are for the binary's other commands.
+// The hidden items are for the binary and the tests. They may change in any release.
 
 mod admin;
 #[doc(hidden)]
@@ -59,6 +59,7 @@ mod cluster_address;
 pub mod cluster_certificate;
 mod cluster_listeners;
 mod commit_directory;
+#[doc(hidden)]
 pub mod config;
 mod declared_topics;
 mod error;
@@ -89,8 +90,11 @@ mod user_names;
 
 pub use builder::Builder;
 pub use error::Error;
+#[doc(hidden)]
 pub use http::Http;
+#[doc(hidden)]
 pub use listener_security::Secured;
+#[doc(hidden)]
 pub use mqtt::MqttAddress;
 #[doc(hidden)]
 pub use ottla_engine::credentials;
@@ -98,9 +102,12 @@ pub use ottla_faults::{InvalidRule, Rule, RuleState};
 #[doc(hidden)]
 pub use ottla_mqtt::{home_note, imported_logs};
 pub use ottla_storage_local::handle_bus_errors;
+#[doc(hidden)]
 pub use parts::{Listeners, Parts};
+#[doc(hidden)]
 pub use running::Description;
 pub use server::Server;
+#[doc(hidden)]
 pub use storage::Kept;
 pub use temporary::{FaultError, Faults, Temporary, TemporaryBuilder};
 

@@ -1,4 +1,4 @@
-//! The parts of a server that a program or a test can supply, in place of those that the configuration describes.
+//! The parts of a server that the binary or a test can supply, in place of those that the configuration describes.
 
 use std::{
     net::{SocketAddr, TcpListener},
@@ -33,7 +33,6 @@ pub struct Parts {
     /// Replaces the configured routes of MQTT.
     pub mqtt: Option<MqttConfig>,
     /// Replaces the data directory with a process in a cluster in memory.
-    #[doc(hidden)]
     pub host: Option<SimHost>,
 }
 

@@ -42,10 +42,11 @@ struct ServerThread {
 }
 
 impl Server {
-    /// Starts a server from a loaded configuration. Most programs use [`builder`](Self::builder) instead.
+    /// Starts a server from a loaded configuration. Programs use [`builder`](Self::builder) instead.
     ///
     /// # Errors
     /// See [`Error`]. No thread or socket is left then.
+    #[doc(hidden)]
     pub async fn start(config: Config, parts: Parts) -> Result<Self, Error> {
         let (stop, stopping) = oneshot::channel();
         let (end, ended) = oneshot::channel();
@@ -72,6 +73,7 @@ impl Server {
     ///
     /// # Errors
     /// See [`Error`].
+    #[doc(hidden)]
     pub fn start_blocking(config: Config, parts: Parts) -> Result<Self, Error> {
         block_thread_on(Self::start(config, parts))
     }
@@ -92,14 +94,13 @@ impl Server {
     }
 
     /// All addresses, and the configuration.
+    #[doc(hidden)]
     pub fn description(&self) -> &Description {
         &self.started.description
     }
 
     /// The engine, with its topics and settings.
-    ///
-    /// Its methods may change in any release. Prefer to configure the server with
-    /// [`Builder`](crate::Builder), and to use it through `ottla-client`.
+    #[doc(hidden)]
     pub fn broker(&self) -> &Arc<Broker> {
         &self.started.broker
     }
@@ -209,8 +210,6 @@ async fn run(
     running.stop(fault).await
 }
 
-#[cfg(test)]
-mod old_programs;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]

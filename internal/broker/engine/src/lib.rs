@@ -6,7 +6,7 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `broker_handle`, `lag`, `forwarders` | a network thread's handle; consumer lag; the deprecated methods of release 0.3 |
+//! | `broker_handle`, `lag` | a network thread's handle; consumer lag |
 //! | `unread` | judges groups and queues by the records that they have not read |
 //! | `queue_admin`, `undelete` | purges and deletes queues; the calls of `ottla storage undelete` |
 //! | `broker` | starts the parts |
@@ -45,7 +45,6 @@ pub mod failures;
 mod fetch_positions;
 mod followed;
 mod followed_reads;
-mod forwarders;
 pub mod groups;
 mod internal;
 pub mod lag;
@@ -97,7 +96,6 @@ pub use controller::{
 pub use deletions::Requester;
 pub use env::{Env, load_note, store_note};
 pub use followed::Followed;
-pub use forwarders::ProduceError;
 pub use live_settings::{LiveSettings, RouteOwner};
 /// The state machines of groups, with the types of their requests and answers.
 pub use ottla_coordinator as coordinator;

@@ -68,16 +68,6 @@ impl Tls {
     pub fn certificate(&self) -> Option<ListenerCertificate> {
         self.certificate.read().clone()
     }
-
-    /// Calls [`accept_tls`] without a limit for the socket's buffers. Programs of earlier releases can reach this method.
-    pub async fn accept(
-        &self,
-        stream: TcpStream,
-        probation: Arc<Probation>,
-    ) -> Result<(Stream, Option<String>), HandshakeError> {
-        let (stream, user) = accept_tls(self, stream, probation, &Headroom::default()).await?;
-        Ok((stream, user.map(|it| it.name)))
-    }
 }
 
 /// Does the handshake. Returns the stream, and the user if the client has a certificate.

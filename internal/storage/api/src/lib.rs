@@ -122,10 +122,3 @@ pub use topics::{
     CreateTopicError, NewTopic, ORDER_TOPIC, ORDER_VIEW, ProducerIdBlock, TopicRow, TopicState, TopicStore,
 };
 pub use transactions::{TransactionChange, TransactionRow, TransactionStore};
-
-// Programs for release 0.3 use these names with `Server::broker` and `Parts::storage`.
-#[doc(hidden)]
-pub use {
-    ottla_budget::{Budget, Reservation, Waiter},
-    queues::{LaneSummary, PENDING_RECORDS_MAX as FORWARDS_MAX, PendingRecord as Forward, RouteRow as Lane},
-};

@@ -32,11 +32,6 @@ pub struct ShareRow {
     pub state: Bytes,
 }
 
-impl ShareRow {
-    /// The first byte of a state that release 0.3 cannot read.
-    pub const FORMAT_3: u8 = 3;
-}
-
 /// The source and the destination of pending records.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Route {
@@ -177,8 +172,6 @@ pub enum QueueChange {
 
 /// The store of queues. Every change is durable when its call returns. Changes and claims take effect in the order of the calls, also
 /// among the changes of groups, and even if their futures are dropped.
-///
-/// A store must implement `routes` and `pending_records`, or else `lanes` and `forwards`. Each pair calls the other by default.
 #[async_trait]
 pub trait QueueStore: Send + Sync + 'static {
     /// Makes these changes in order, either all or none.
@@ -203,9 +196,7 @@ pub trait QueueStore: Send + Sync + 'static {
     async fn shared_topics(&self) -> Result<Vec<TopicId>, StateStoreError>;
 
     /// The routes that have records, in the order of their rows.
-    async fn routes(&self) -> Result<Vec<RouteSummary>, StateStoreError> {
-        Ok(self.lanes().await?.into_iter().map(Into::into).collect())
-    }
+    async fn routes(&self) -> Result<Vec<RouteSummary>, StateStoreError>;
 
     /// The records of a route that are due by `time`, with their numbers: by due time, and then in the order of their arrival. It
     /// returns at most [`PENDING_RECORDS_MAX`], and ends with the one that exceeds `bytes`.
@@ -214,66 +205,20 @@ pub trait QueueStore: Send + Sync + 'static {
         route: &Route,
         time: TimestampMs,
         bytes: usize,
-    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError> {
-        self.forwards(&route.to_row(), time, bytes).await
-    }
+    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError>;
 
     /// The records of a route that follow this due time and number, in the order and with the limits of
-    /// [`pending_records`](Self::pending_records). Without this method, users cannot list scheduled records or cancel them by key.
+    /// [`pending_records`](Self::pending_records).
     async fn pending_records_after(
         &self,
-        _route: &Route,
-        _after: (TimestampMs, i64),
-        _bytes: usize,
-    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError> {
-        Err(StateStoreError::Refused("this storage cannot list its pending records".into()))
-    }
-
-    /// [`routes`](Self::routes) with the name and the types of release 0.3.
-    async fn lanes(&self) -> Result<Vec<LaneSummary>, StateStoreError> {
-        Ok(self.routes().await?.into_iter().map(Into::into).collect())
-    }
-
-    /// [`pending_records`](Self::pending_records) with the name and the types of release 0.3.
-    async fn forwards(
-        &self,
-        row: &RouteRow,
-        time: TimestampMs,
+        route: &Route,
+        after: (TimestampMs, i64),
         bytes: usize,
-    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError> {
-        self.pending_records(&Route::from_row(row.clone()), time, bytes).await
-    }
+    ) -> Result<Vec<(i64, PendingRecord)>, StateStoreError>;
 }
 
 /// The most records that [`QueueStore::pending_records`] returns.
 pub const PENDING_RECORDS_MAX: usize = 2000;
-
-/// A [`RouteSummary`] with the fields of release 0.3.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct LaneSummary {
-    pub lane: RouteRow,
-    pub records: u64,
-    pub bytes: u64,
-    pub first_due: TimestampMs,
-}
-
-impl LaneSummary {
-    pub fn disk_bytes(&self) -> u64 {
-        RouteSummary::from(self.clone()).disk_bytes()
-    }
-}
-
-impl From<RouteSummary> for LaneSummary {
-    fn from(RouteSummary { route, records, bytes, first_due }: RouteSummary) -> Self {
-        Self { lane: route.to_row(), records, bytes, first_due }
-    }
-}
-
-impl From<LaneSummary> for RouteSummary {
-    fn from(LaneSummary { lane, records, bytes, first_due }: LaneSummary) -> Self {
-        Self { route: Route::from_row(lane), records, bytes, first_due }
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -157,11 +157,6 @@ impl Config {
         }
     }
 
-    /// The bytes that the broker takes on this host if it reaches all its limits at once. Connections come in addition.
-    pub fn memory_peak(&self) -> usize {
-        self.settings.memory.on_host(self.spare_memory()).peak()
-    }
-
     fn spare_memory(&self) -> usize {
         let spare = self.memory.limits.iter().map(|limit| limit.spare(self.settings.memory_budget));
         spare.min().unwrap_or(usize::MAX)

@@ -20,7 +20,7 @@ use tokio::sync::Notify;
 
 pub use self::{
     connections::{ClientNames, Connection, ConnectionUsage, Connections, Listed},
-    mqtt::{Gauge, MqttMetrics, RefusedMessage},
+    mqtt::{Gauge, MqttMetrics},
     requests::{ApiCounts, RequestCounts, TopicFailures},
     threads::{NetworkThreads, ThreadTimes},
     window::ProduceWindow,

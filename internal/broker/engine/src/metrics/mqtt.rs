@@ -1,15 +1,8 @@
 //! The metrics of the MQTT server.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering},
-    },
-    time::Duration,
-};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ottla_storage::Counter;
-use parking_lot::Mutex;
 
 /// The counters of the MQTT server.
 #[derive(Debug, Default)]
@@ -36,21 +29,6 @@ pub struct MqttMetrics {
     pub retained: Gauge,
     /// Its memory, without packets that are arriving.
     pub memory_bytes: Gauge,
-    /// The last refused message that went to [`MQTT_REFUSED_TOPIC`](crate::MQTT_REFUSED_TOPIC).
-    pub last_set_aside: Mutex<Option<RefusedMessage>>,
-    /// The last one that could not go there. Its client may send it for ever.
-    pub last_stuck_device: Mutex<Option<RefusedMessage>>,
-}
-
-/// A refused message of MQTT 3, for programs that embed the server. The broker itself reads the conditions.
-#[derive(Clone, Debug)]
-pub struct RefusedMessage {
-    /// On the monotonic clock.
-    pub refused_at: Duration,
-    pub client_id: Box<str>,
-    /// The Kafka topic of the message.
-    pub topic: Arc<str>,
-    pub why: String,
 }
 
 /// A number that one thread sets and others read.

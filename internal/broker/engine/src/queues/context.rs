@@ -19,9 +19,6 @@ pub enum QueueError {
     NoGroup,
     #[error("queues have reached their memory limit (an eighth of the budget); {RAISE_BUDGET}")]
     NoMemory,
-    /// No call returns this. Programs for release 0.3 may name it.
-    #[error("the scheduled records and dead letters that wait have reached queue.waiting.bytes")]
-    LanesFull,
     #[error("the stored state of the share group cannot be read; reset or delete its offsets")]
     Unreadable,
     /// The state in memory was dropped, and will be read again.

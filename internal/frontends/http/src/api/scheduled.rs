@@ -48,7 +48,7 @@ async fn answer(request: Request, call: ScheduleCall) -> Answer {
         request.audit(change, &call.topic);
     }
     match outcome {
-        // `OperatorError` cannot get a variant for this, because programs for release 0.3 may match all of its variants.
+        // HTTP reports a conflict here, whereas the command reports an invalid call.
         Err(ScheduleError::Protected(why)) => Err(Error::new(StatusCode::CONFLICT, why.to_string())),
         answer => Ok(Reply::json(&answer.map_err(OperatorError::from)?)),
     }

@@ -7,11 +7,7 @@ use std::{
 };
 
 use ottla_budget::RAISE_BUDGET;
-use ottla_engine::{
-    Refused, RefusedFor,
-    metrics::{ClientNames, RefusedMessage},
-    without_record,
-};
+use ottla_engine::{Refused, RefusedFor, metrics::ClientNames, without_record};
 use ottla_mqtt_protocol::{Ack, Publish, QoS, Reason, Version, encode, names};
 use ottla_storage::conditions::{Case, CommandKind, Named};
 
@@ -65,7 +61,7 @@ pub(super) type Refusal = (Reason, String);
 enum Treatment {
     /// It closes the connection. The client sends the message again, and may then succeed.
     Retry,
-    /// It closes the connection, because clients of 0.2.0 learn of the refusal in that way, and keep the message.
+    /// It closes the connection, because MQTT 3 has no other way to refuse a message. The client keeps the message.
     Close,
     /// It logs the refusal. With QoS 1 or 2, the acknowledgement tells the client the reason.
     Drop,
@@ -246,8 +242,6 @@ impl Client {
                 Ok(commit) => {
                     server.broker().refused().count_refused(refused);
                     server.broker().conditions().raise(&REFUSED_MESSAGES, self.case(refused.topic, &why));
-                    *server.broker().metrics().mqtt.last_set_aside.lock() =
-                        Some(self.describe(refused.topic, &why));
                     answer.after = Some(commit);
                 }
                 Err(NotSetAside::NoTopic) if !self.has_awaited_refused_topic => {
@@ -268,18 +262,7 @@ impl Client {
         let case = self.case(refused.topic, &why).with_command(CommandKind::Client, command);
         self.server.broker().refused().count_refused(refused);
         self.server.broker().conditions().raise(&STUCK_DEVICE, case);
-        *self.server.broker().metrics().mqtt.last_stuck_device.lock() =
-            Some(self.describe(refused.topic, &why));
         Ending::Refused(reason, why.into())
-    }
-
-    fn describe(&self, topic: &str, why: &str) -> RefusedMessage {
-        RefusedMessage {
-            refused_at: self.server.broker().clock().monotonic(),
-            client_id: ClientNames::cut(self.identity.client_id()).unwrap_or_default(),
-            topic: topic.into(),
-            why: why.into(),
-        }
     }
 
     /// Reports a packet that has ended the connection before it had a Kafka topic, if it is a message.

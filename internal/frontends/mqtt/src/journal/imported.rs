@@ -9,14 +9,12 @@ use ottla_records::{BatchBuilder, LogId, NewRecord, TimestampMs};
 use crate::format::{IMPORTED, encode_imported};
 
 /// The batch that an import must append to `__mqtt_state`. `old_ids` has the former id of each new log.
-/// Programs for 0.3 pass a `BTreeMap`, and those for 0.4 a `BTreeMap`.
-pub fn imported_logs<'a>(
-    old_ids: impl IntoIterator<Item = (&'a LogId, &'a LogId)>,
+pub fn imported_logs(
+    old_ids: &BTreeMap<LogId, LogId>,
     timestamp: TimestampMs,
 ) -> Result<Bytes, Box<dyn Error>> {
-    let old_ids: BTreeMap<_, _> = old_ids.into_iter().map(|(new, old)| (*new, *old)).collect();
     let mut batch = BatchBuilder::new();
-    let value = encode_imported(&old_ids);
+    let value = encode_imported(old_ids);
     batch.push(&NewRecord {
         timestamp,
         key: Some(IMPORTED.as_bytes()),

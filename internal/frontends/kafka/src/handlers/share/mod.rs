@@ -81,10 +81,8 @@ impl Context {
             }
             QueueError::Read(error @ ReadError::Deleted) => return refusal(errors::read(error), error),
             QueueError::Read(error) => errors::read(error),
-            // These limits have their own conditions.
-            QueueError::NoMemory | QueueError::LanesFull => {
-                return refusal(ErrorCode::KAFKA_STORAGE_ERROR, error);
-            }
+            // This limit has its own condition.
+            QueueError::NoMemory => return refusal(ErrorCode::KAFKA_STORAGE_ERROR, error),
             QueueError::Store(_) => ErrorCode::KAFKA_STORAGE_ERROR,
             QueueError::Unreadable => ErrorCode::UNKNOWN_SERVER_ERROR,
         };
