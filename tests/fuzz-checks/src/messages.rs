@@ -39,7 +39,7 @@ macro_rules! with_messages {
             (SYNC_GROUP, sync_group, SyncGroupRequest, SyncGroupResponse)
             (DESCRIBE_GROUPS, describe_groups, DescribeGroupsRequest, DescribeGroupsResponse)
             (LIST_GROUPS, list_groups, ListGroupsRequest, ListGroupsResponse)
-            (API_VERSIONS, api_versions_v5, ApiVersionsRequest, ApiVersionsResponse)
+            (API_VERSIONS, api_versions, ApiVersionsRequest, ApiVersionsResponse)
             (CREATE_TOPICS, create_topics, CreateTopicsRequest, CreateTopicsResponse)
             (DELETE_TOPICS, delete_topics, DeleteTopicsRequest, DeleteTopicsResponse)
             (DELETE_RECORDS, delete_records, DeleteRecordsRequest, DeleteRecordsResponse)
@@ -51,7 +51,7 @@ macro_rules! with_messages {
             (ALTER_REPLICA_LOG_DIRS, alter_replica_log_dirs, AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse)
             (DESCRIBE_LOG_DIRS, describe_log_dirs, DescribeLogDirsRequest, DescribeLogDirsResponse)
             (CREATE_PARTITIONS, create_partitions, CreatePartitionsRequest, CreatePartitionsResponse)
-            (DELETE_GROUPS, delete_groups_v3, DeleteGroupsRequest, DeleteGroupsResponse)
+            (DELETE_GROUPS, delete_groups, DeleteGroupsRequest, DeleteGroupsResponse)
             (ELECT_LEADERS, elect_leaders, ElectLeadersRequest, ElectLeadersResponse)
             (INCREMENTAL_ALTER_CONFIGS, incremental_alter_configs, IncrementalAlterConfigsRequest,
              IncrementalAlterConfigsResponse)
@@ -115,7 +115,7 @@ macro_rules! with_messages {
             (ADD_OFFSETS_TO_TXN, add_offsets_to_txn, AddOffsetsToTxnRequest, AddOffsetsToTxnResponse)
             (END_TXN, end_txn, EndTxnRequest, EndTxnResponse)
             (WRITE_TXN_MARKERS, write_txn_markers, WriteTxnMarkersRequest, WriteTxnMarkersResponse)
-            (TXN_OFFSET_COMMIT, txn_offset_commit_v6, TxnOffsetCommitRequest, TxnOffsetCommitResponse)
+            (TXN_OFFSET_COMMIT, txn_offset_commit, TxnOffsetCommitRequest, TxnOffsetCommitResponse)
             (DESCRIBE_TRANSACTIONS, describe_transactions, DescribeTransactionsRequest,
              DescribeTransactionsResponse)
             (LIST_TRANSACTIONS, list_transactions, ListTransactionsRequest, ListTransactionsResponse)

@@ -101,12 +101,15 @@ fn oldest(api: ApiKey) -> i16 {
     }
 }
 
-/// The newest version of a request that this client uses. Later versions of these two only name groups and topics in
-/// other ways. A caller that names several groups asks for such a version with `least`.
+/// The newest version of a request that this client uses. Later versions only name groups and topics in other ways, or add
+/// fields that the client does not use. A caller that names several groups asks for such a version with `least`.
 fn newest(api: Api, least: i16) -> i16 {
     match api.key {
         ApiKey::FIND_COORDINATOR => least.max(3),
         ApiKey::OFFSET_FETCH => least.max(7),
+        ApiKey::API_VERSIONS => 4,
+        ApiKey::DELETE_GROUPS => 2,
+        ApiKey::TXN_OFFSET_COMMIT => 5,
         _ => api.last_version,
     }
 }
@@ -122,7 +125,7 @@ mod tests {
         Message,
         messages::{
             create_topics::CreateTopicsRequest, fetch::FetchRequest, metadata::MetadataRequest,
-            produce::ProduceRequest,
+            produce::ProduceRequest, txn_offset_commit::TxnOffsetCommitRequest,
         },
     };
 
@@ -140,6 +143,13 @@ mod tests {
         assert_eq!(versions(0, i16::MAX).newest::<MetadataRequest>().unwrap(), ours);
         assert_eq!(versions(ours, ours + 5).newest::<MetadataRequest>().unwrap(), ours);
         assert_eq!(versions(0, 7).from::<MetadataRequest>(7).unwrap(), 7);
+    }
+
+    /// Version 6 has only the ids of topics, and a producer knows only their names.
+    #[test]
+    fn offsets_in_a_transaction_are_sent_with_the_names_of_their_topics() {
+        let api = ApiVersion { api_key: ApiKey::TXN_OFFSET_COMMIT, max_version: 6, ..Default::default() };
+        assert_eq!(Versions::new("broker 3".into(), &[api]).from::<TxnOffsetCommitRequest>(5).unwrap(), 5);
     }
 
     /// This client does not support message sets, so it refuses brokers that support nothing newer.

@@ -1,4 +1,4 @@
-//! ApiVersions (key 18), versions 0 to 4.
+//! ApiVersions (key 18), versions 0 to 5.
 //!
 //! The first request on a connection. It returns the APIs of the broker with their versions. If the broker
 //! does not support the version of the request, it answers in version 0 with UNSUPPORTED_VERSION and its
@@ -8,12 +8,13 @@
 //! * 1: throttle time.
 //! * 3: flexible; name and version of the client's software (KIP-511); features (KIP-584).
 //! * 4: the minimum level of a supported feature may be 0 (KIP-1022).
+//! * 5: the client names the broker that it expects. Another one answers REBOOTSTRAP_REQUIRED (KIP-1242).
 
 use ottla_protocol::{ApiKey, ErrorCode, Message, Str, TaggedFields};
 
 /// Requests the broker's APIs.
 #[derive(Clone, Debug, PartialEq, Message)]
-#[kafka(request = API_VERSIONS, response = ApiVersionsResponse, versions = "0-4")]
+#[kafka(request = API_VERSIONS, response = ApiVersionsResponse, versions = "0-5")]
 pub struct ApiVersionsRequest {
     /// The name of the client's software. Kafka only accepts letters, digits, dots and hyphens. Ignorable.
     #[kafka(versions = "3+", ignorable)]
@@ -21,6 +22,12 @@ pub struct ApiVersionsRequest {
     /// The version of the client's software, with the same characters. Ignorable.
     #[kafka(versions = "3+", ignorable)]
     pub client_software_version: Str,
+    /// The expected cluster; null if unknown. Ignorable.
+    #[kafka(versions = "5+", ignorable)]
+    pub cluster_id: Option<Str>,
+    /// The expected broker; -1 if unknown. Ignorable.
+    #[kafka(versions = "5+", ignorable, default = -1)]
+    pub node_id: i32,
     /// Tagged fields that this code does not know.
     pub unknown_tagged_fields: TaggedFields,
 }

@@ -6,9 +6,6 @@
 //! of the field says "Ignorable". The default of nullable fields is null unless documented otherwise.
 //!
 //! Every struct keeps unknown tagged fields in `unknown_tagged_fields`.
-//!
-//! A released struct keeps its fields and its versions, so that programs still compile and send the same bytes. If a later
-//! version needs more fields, a module such as [`delete_groups_v3`] has the structs for all versions up to that one.
 
 pub mod add_offsets_to_txn;
 pub mod add_partitions_to_txn;
@@ -19,7 +16,6 @@ pub mod alter_replica_log_dirs;
 pub mod alter_share_group_offsets;
 pub mod alter_user_scram_credentials;
 pub mod api_versions;
-pub mod api_versions_v5;
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
 pub mod consumer_protocol;
@@ -28,7 +24,6 @@ pub mod create_partitions;
 pub mod create_topics;
 pub mod delete_acls;
 pub mod delete_groups;
-pub mod delete_groups_v3;
 pub mod delete_records;
 pub mod delete_share_group_offsets;
 pub mod delete_topics;
@@ -76,6 +71,5 @@ pub mod streams_group_describe;
 pub mod streams_group_heartbeat;
 pub mod sync_group;
 pub mod txn_offset_commit;
-pub mod txn_offset_commit_v6;
 pub mod update_features;
 pub mod write_txn_markers;

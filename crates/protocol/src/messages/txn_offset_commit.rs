@@ -1,4 +1,4 @@
-//! TxnOffsetCommit (key 28), versions 0 to 5.
+//! TxnOffsetCommit (key 28), versions 0 to 6.
 //!
 //! A producer sends offsets to the coordinator of a group. They take effect when its transaction commits.
 //!
@@ -6,12 +6,13 @@
 //! * 3: flexible; members and generations (KIP-447).
 //! * 4: the response may be TRANSACTION_ABORTABLE (KIP-890).
 //! * 5: the request adds the group to the transaction (KIP-890). Only for `transaction.version` 2.
+//! * 6: topic ids replace names; the response may be GROUP_ID_NOT_FOUND or STALE_MEMBER_EPOCH (KIP-1319).
 
-use ottla_protocol::{ErrorCode, Message, Str, TaggedFields};
+use ottla_protocol::{ErrorCode, Message, Str, TaggedFields, Uuid};
 
 /// The offsets to commit with a transaction.
 #[derive(Clone, Debug, PartialEq, Message)]
-#[kafka(request = TXN_OFFSET_COMMIT, response = TxnOffsetCommitResponse, versions = "0-5")]
+#[kafka(request = TXN_OFFSET_COMMIT, response = TxnOffsetCommitResponse, versions = "0-6")]
 pub struct TxnOffsetCommitRequest {
     /// The transactional id.
     pub transactional_id: Str,
@@ -39,8 +40,12 @@ pub struct TxnOffsetCommitRequest {
 /// The offsets to commit for one topic.
 #[derive(Clone, Debug, PartialEq, Message)]
 pub struct TxnOffsetCommitRequestTopic {
-    /// The topic's name.
+    /// The topic's name. Ignorable.
+    #[kafka(versions = "0-5", ignorable)]
     pub name: Str,
+    /// The topic's id. Ignorable.
+    #[kafka(versions = "6+", ignorable)]
+    pub topic_id: Uuid,
     /// The partitions.
     pub partitions: Vec<TxnOffsetCommitRequestPartition>,
     /// Tagged fields that this code does not know.
@@ -79,8 +84,12 @@ pub struct TxnOffsetCommitResponse {
 /// The results for one topic.
 #[derive(Clone, Debug, PartialEq, Message)]
 pub struct TxnOffsetCommitResponseTopic {
-    /// The topic's name.
+    /// The topic's name. Ignorable.
+    #[kafka(versions = "0-5", ignorable)]
     pub name: Str,
+    /// The topic's id. Ignorable.
+    #[kafka(versions = "6+", ignorable)]
+    pub topic_id: Uuid,
     /// The partitions.
     pub partitions: Vec<TxnOffsetCommitResponsePartition>,
     /// Tagged fields that this code does not know.

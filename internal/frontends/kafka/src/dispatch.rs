@@ -5,9 +5,7 @@ use std::ops::RangeInclusive;
 
 use ottla_protocol::{
     ApiKey, EncodeError, RequestFrame, RequestHeader, Response,
-    messages::{
-        api_versions_v5::ApiVersion, list_partition_reassignments::ListPartitionReassignmentsRequest,
-    },
+    messages::{api_versions::ApiVersion, list_partition_reassignments::ListPartitionReassignmentsRequest},
 };
 
 use crate::{

@@ -285,7 +285,7 @@ mod tests {
             create_partitions CreatePartitionsResponse,
             create_topics CreateTopicsResponse,
             delete_acls DeleteAclsResponse,
-            delete_groups_v3 DeleteGroupsResponse,
+            delete_groups DeleteGroupsResponse,
             delete_records DeleteRecordsResponse,
             delete_share_group_offsets DeleteShareGroupOffsetsResponse,
             delete_topics DeleteTopicsResponse,
@@ -329,7 +329,7 @@ mod tests {
             streams_group_describe StreamsGroupDescribeResponse,
             streams_group_heartbeat StreamsGroupHeartbeatResponse,
             sync_group SyncGroupResponse,
-            txn_offset_commit_v6 TxnOffsetCommitResponse,
+            txn_offset_commit TxnOffsetCommitResponse,
             update_features UpdateFeaturesResponse,
         );
         let versions = messages::api_versions::ApiVersionsResponse {

@@ -22,7 +22,7 @@ use ottla_protocol::{
         offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic},
         produce::ProduceResponse,
         sync_group::SyncGroupRequest,
-        txn_offset_commit_v6::{TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic},
+        txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic},
     },
 };
 use ottla_records::{ProducerEpoch, ProducerId, Sequence};

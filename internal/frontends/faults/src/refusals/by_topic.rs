@@ -20,7 +20,7 @@ use ottla_protocol::{
             OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
             OffsetCommitResponsePartition, OffsetCommitResponseTopic,
         },
-        txn_offset_commit_v6::{
+        txn_offset_commit::{
             TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
             TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
         },

@@ -16,7 +16,7 @@ use ottla_protocol::{
     messages::{
         add_partitions_to_txn::AddPartitionsToTxnRequest, create_partitions::CreatePartitionsRequest,
         create_topics::CreateTopicsRequest, fetch::FetchRequest, list_offsets::ListOffsetsRequest,
-        offset_commit::OffsetCommitRequest, txn_offset_commit_v6::TxnOffsetCommitRequest,
+        offset_commit::OffsetCommitRequest, txn_offset_commit::TxnOffsetCommitRequest,
     },
 };
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use ottla_engine::metrics::ClientNames;
 use ottla_protocol::{
     ApiKey, ErrorCode, KEEP_OFFSETS, PROCESS_ID,
-    messages::api_versions_v5::{
+    messages::api_versions::{
         ApiVersion, ApiVersionsRequest, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
     },
 };

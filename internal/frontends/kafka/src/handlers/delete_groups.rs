@@ -7,7 +7,7 @@ use ottla_engine::{
 };
 use ottla_protocol::{
     EncodeError, ErrorCode,
-    messages::delete_groups_v3::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse},
+    messages::delete_groups::{DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse},
 };
 
 use super::groups::{code, each_once, reason};

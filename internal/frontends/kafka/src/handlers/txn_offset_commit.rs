@@ -11,7 +11,7 @@ use ottla_engine::{
 };
 use ottla_protocol::{
     ErrorCode,
-    messages::txn_offset_commit_v6::{
+    messages::txn_offset_commit::{
         TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition, TxnOffsetCommitResponse,
         TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
     },

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ottla_protocol::{
     ApiKey, ErrorCode, Message, decode_response,
-    messages::api_versions_v5::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse},
+    messages::api_versions::{ApiVersion, ApiVersionsRequest, ApiVersionsResponse},
 };
 use ottla_testing_internal::TestBroker;
 

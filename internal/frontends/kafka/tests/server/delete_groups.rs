@@ -2,7 +2,7 @@
 
 use ottla_protocol::{
     ErrorCode, Message, Str,
-    messages::{delete_groups_v3::DeleteGroupsRequest, leave_group::LeaveGroupRequest},
+    messages::{delete_groups::DeleteGroupsRequest, leave_group::LeaveGroupRequest},
 };
 use ottla_testing_internal::TestClient;
 

@@ -3,7 +3,7 @@
 use ottla_protocol::{
     ErrorCode, Message,
     messages::{
-        delete_groups_v3::DeleteGroupsRequest,
+        delete_groups::DeleteGroupsRequest,
         leave_group::{LeaveGroupRequest, MemberIdentity},
         streams_group_describe::{DescribedGroup, StreamsGroupDescribeRequest},
         streams_group_heartbeat::{

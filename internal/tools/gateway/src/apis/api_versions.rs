@@ -21,7 +21,8 @@ use crate::{
     translation::Allowance,
 };
 
-const NEWEST: i16 = *ApiVersionsResponse::VERSIONS.end();
+/// In version 5, a client names the broker that it expects. The gateway does not check that.
+const NEWEST: i16 = 4;
 
 /// The newest version that the gateway accepts. Beyond it, the address of a broker could reach a client unnoticed.
 pub(super) fn newest(key: ApiKey) -> Option<i16> {

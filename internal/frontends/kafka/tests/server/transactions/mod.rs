@@ -14,7 +14,7 @@ use ottla_protocol::{
         list_transactions::ListTransactionsRequest,
         offset_fetch::{OffsetFetchRequest, OffsetFetchRequestTopic},
         produce::ProduceRequest,
-        txn_offset_commit_v6::TxnOffsetCommitRequest,
+        txn_offset_commit::TxnOffsetCommitRequest,
     },
 };
 use ottla_records::{BatchHeader, Batches, ProducerEpoch, ProducerId, Sequence};

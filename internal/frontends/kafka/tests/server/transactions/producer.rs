@@ -5,7 +5,7 @@ use ottla_protocol::{
     ErrorCode,
     messages::{
         add_offsets_to_txn::*, add_partitions_to_txn::*, end_txn::*, init_producer_id::*, produce::*,
-        txn_offset_commit_v6::*, write_txn_markers::*,
+        txn_offset_commit::*, write_txn_markers::*,
     },
 };
 use ottla_records::{ProducerEpoch, ProducerId, Sequence};

@@ -9,7 +9,7 @@ use ottla_protocol::{
     messages::{
         consumer_group_describe::ConsumerGroupDescribeRequest,
         consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
-        delete_groups_v3::DeleteGroupsRequest,
+        delete_groups::DeleteGroupsRequest,
         describe_groups::DescribeGroupsRequest,
         find_coordinator::FindCoordinatorRequest,
         heartbeat::HeartbeatRequest,
