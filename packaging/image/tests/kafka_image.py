@@ -83,8 +83,6 @@ def test_an_init_container_that_starts_before_the_broker(host: Host) -> None:
     equal(init.shell(f"{consume}; kafka-consumer-groups $B --list"), "a\tb\ng\n")
     describe = "kafka-consumer-groups $B --describe --group"
     assert "CURRENT-OFFSET" in init.shell(f"{describe} g")
-    equal(init.shell(f"OTTLA_KAFKA_SCRIPTS_FORMAT=ottla {describe} g").split()[:2], ["group", "g"])
-    assert "no consumer group other" in init.shell(f"OTTLA_KAFKA_SCRIPTS_FORMAT=ottla {describe} other", code=8)
     equal(init.shell("kafka-topics $B --list --exclude-internal"), "jobs\n")
     equal(init.shell("kafka-topics $B --delete --topic jobs >&2; kafka-topics $B --list --topic jobs"), "\n")
     assert "--bootstrap-server" in init.shell("kafka-topics --list --zookeeper localhost:2181", code=1)

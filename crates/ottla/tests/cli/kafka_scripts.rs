@@ -215,24 +215,14 @@ fn a_new_user_logs_in_with_a_jaas_file() {
 }
 
 #[test]
-fn a_variable_keeps_the_output_and_the_exit_codes_of_0_4_0() {
+fn calls_that_kafkas_scripts_refuse_are_refused() {
     let (_broker, shell) = start();
-    for (script, command) in [
-        ("topics --describe --topic none", "topic describe none"),
-        ("topics --create --topic t", "topic create t"),
-        (
-            "configs --alter --topic t --add-config 'cleanup.policy=[delete]'",
-            "config set -t t cleanup.policy=delete",
-        ),
-        ("configs --describe --entity-type topics --entity-name t", "config get -t t"),
-        ("consumer-groups --describe --group none", "group describe none"),
-        ("console-consumer --topic t --from-beginning --max-messages 2", "consume t -n 2"),
-        ("topics --list --command-config none", "topic list -F none"),
-    ] {
-        check(
-            &shell,
-            &format!("OTTLA_KAFKA_SCRIPTS_FORMAT=ottla k {script}"),
-            &shell.run(&format!("ottla {command}")),
-        );
+    check(
+        &shell,
+        "k configs --describe --entity-name t",
+        "At least one entity type must be specified\n[exit 1]",
+    );
+    for call in ["topics --list --from-beginning", "topics --alter --topic t --replication-factor 1"] {
+        check(&shell, &format!("k {call} &>/dev/null"), "[exit 1]");
     }
 }

@@ -1,7 +1,7 @@
 //! `ottla kafka-script NAME ARGUMENT...`: Kafka's scripts, with their flags, output and exit codes.
 //!
 //! Each script has a module with a `Script`. `args` parses the flags, `connection` finds the cluster, and `error` and `output`
-//! word the results as Kafka does. `ottla_format` keeps the output of Ottla 0.4.0.
+//! word the results as Kafka does.
 //!
 //! `compat/run scripts` compares them with Kafka's, and `docs/reference/kafka-scripts.md` lists the differences.
 //! A release does not optimise this crate. Work for each record belongs in `ottla-cli-base`.
@@ -17,7 +17,6 @@ mod console;
 mod error;
 mod groups;
 mod offsets;
-mod ottla_format;
 mod output;
 mod script;
 mod settings;
@@ -30,7 +29,7 @@ use ottla_cli_base::{failure::Exit, terminal};
 
 use crate::{
     args::Args,
-    error::{Result, ScriptError, usage},
+    error::{Result, usage},
     output::say,
     script::Script,
 };
@@ -73,13 +72,9 @@ fn run(words: &[String]) -> Result<ExitCode> {
     if wants_help {
         return help(script).map(|()| ExitCode::SUCCESS);
     }
-    let has_ottla_format = ottla_format::is_chosen()?;
-    let args = Args::parse(&[script.flags, connection::FLAGS, ottla_format::TOLERATED_FLAGS], words)?;
+    let args = Args::parse(&[script.flags, connection::FLAGS], words)?;
     let connection = connection::flags(script, &args);
     connection::replace_zookeeper(&args, &connection)?;
-    if let Some(command) = ottla_format::command(script, &args, &connection)? {
-        return Ok(ottla_cli::run(command));
-    }
     let outcome = connection::context(&connection).and_then(|mut context| {
         ottla_cli::block_on((script.run)(&args, &mut context))??;
         Ok(context.exit())
@@ -87,7 +82,6 @@ fn run(words: &[String]) -> Result<ExitCode> {
     Ok(match outcome {
         Ok(exit @ (Exit::Success | Exit::Interrupted)) => ExitCode::from(exit as u8),
         Ok(_) => ExitCode::FAILURE,
-        Err(ScriptError::Failed(it)) if has_ottla_format => ExitCode::from(it.failure.report() as u8),
         Err(error) => error.report(script.error_prefix),
     })
 }

@@ -64,15 +64,8 @@ pub fn of_flags(args: &Args) -> Result<Vec<Entity<'_>>> {
         ("entity-default", _) => Some(Name::Default),
         _ => None,
     });
-    let mut types = args.values("entity-type");
-    // Ottla 0.4.0 knew only topics, so it needed no type, and allowed one beside --topic.
-    match types[..] {
-        [] if args.has("entity-name") => types.push("topics"),
-        ["topics"] if args.has("topic") => types.clear(),
-        _ => {}
-    }
     let mut entities = Vec::new();
-    for text in types {
+    for text in args.values("entity-type") {
         entities.push(Entity { kind: Kind::of_type(text)?, name: names.next().unwrap_or(Name::Any) });
     }
     for kind in Kind::ALL {

@@ -27,7 +27,7 @@ impl LineFormat {
         self.text(name).map_or(default, |it| it.trim().eq_ignore_ascii_case("true"))
     }
 
-    /// Unlike in Kafka, a separator may have escapes such as `\t`. Calls for Ottla 0.4.0 may rely on that.
+    /// Unlike in Kafka, a separator may have escapes such as `\t`.
     pub fn separator(&mut self, name: &str, default: &str) -> Vec<u8> {
         let text = self.text(name).unwrap_or_else(|| default.into());
         unescaped(&text).unwrap_or_else(|_| text.into_bytes())

@@ -5,7 +5,6 @@ use ottla_client::{Admin, admin::GroupListing};
 use crate::{
     args::Args,
     error::{Result, capitalised, usage},
-    ottla_format,
     output::{Width::Fixed, cells, line, table},
 };
 
@@ -16,8 +15,7 @@ const TYPES: &[&str] = &["Classic", "Consumer"];
 pub async fn run(admin: &Admin, args: &Args) -> Result {
     let states = chosen(args, "state", STATES)?;
     let types = chosen(args, "type", TYPES)?;
-    let groups =
-        if ottla_format::is_chosen()? { all_groups(admin).await? } else { consumer_groups(admin).await? };
+    let groups = consumer_groups(admin).await?;
     if !args.has("state type") {
         return groups.iter().try_for_each(|it| line(&it.id));
     }
@@ -39,14 +37,12 @@ pub async fn run(admin: &Admin, args: &Args) -> Result {
 
 /// All groups except those of queues, Streams, Connect and the like.
 pub async fn consumer_groups(admin: &Admin) -> Result<Vec<GroupListing>> {
-    let mut groups = all_groups(admin).await?;
-    groups.retain(|it| matches!(&*it.protocol_type, "" | "consumer"));
-    Ok(groups)
-}
-
-async fn all_groups(admin: &Admin) -> Result<Vec<GroupListing>> {
     let mut list = admin.list_groups().await?;
-    list.failures.pop().map_or(Ok(list.groups), |(_, error)| Err(error.into()))
+    if let Some((_, error)) = list.failures.pop() {
+        return Err(error.into());
+    }
+    list.groups.retain(|it| matches!(&*it.protocol_type, "" | "consumer"));
+    Ok(list.groups)
 }
 
 fn chosen(args: &Args, flag: &str, known: &[&'static str]) -> Result<Vec<&'static str>> {

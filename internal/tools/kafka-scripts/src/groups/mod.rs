@@ -17,7 +17,6 @@ use ottla_client::Admin;
 use crate::{
     args::{Args, parsed},
     error::{Result, ScriptError},
-    ottla_format,
     output::say,
     script::Script,
 };
@@ -51,9 +50,7 @@ async fn run(args: &Args, context: &mut Context) -> Result {
     }
     match act(&context.admin().await?, action, args).await {
         // Kafka's script ends with 0 after any failure. A health check must still notice a broker that is down.
-        Err(ScriptError::Failed(it))
-            if !matches!(it.failure.exit, Exit::Unreachable | Exit::Usage) && !ottla_format::is_chosen()? =>
-        {
+        Err(ScriptError::Failed(it)) if !matches!(it.failure.exit, Exit::Unreachable | Exit::Usage) => {
             it.report(SCRIPT.error_prefix);
             Ok(())
         }

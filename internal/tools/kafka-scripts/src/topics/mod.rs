@@ -15,7 +15,6 @@ use ottla_client::{
 use crate::{
     args::{Args, parsed},
     error::{Exception, Result, illegal_argument},
-    ottla_format,
     output::{line, say},
     script::Script,
     topic_pattern::{self, TopicPattern},
@@ -52,7 +51,7 @@ async fn run(args: &Args, context: &Context) -> Result {
     match action {
         "create" => create(admin, args).await,
         "list" => match &matching(admin, args).await?[..] {
-            [] if !ottla_format::is_chosen()? => say!(),
+            [] => say!(),
             names => names.iter().try_for_each(|it| line(it)),
         },
         "describe" => describe::run(admin, &existing(admin, args).await?, args).await,
@@ -110,7 +109,7 @@ async fn alter(admin: &Admin, names: &[String], args: &Args) -> Result {
             config::change(admin, ConfigResource::topic(&topic.name), &set, &unset).await?;
             say!("Updated config for topic {}.", topic.name)?;
         }
-        // Unlike Kafka's script, this accepts the present number. Init containers for Ottla 0.4.0 may rely on that.
+        // Unlike Kafka's script, this accepts the present number, so an init container can run again.
         if let Some(total) = total.filter(|it| usize::try_from(*it) != Ok(topic.partitions.len())) {
             let mut growth = NewPartitions::increase_to(&topic.name, total);
             if !assignments.is_empty() {
