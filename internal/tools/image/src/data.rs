@@ -98,7 +98,7 @@ impl Search<'_> {
         Some(first.into())
     }
 
-    /// The known directories that have Ottla's data, beginning with those that release 0.4.0 chose.
+    /// The known directories that have Ottla's data, beginning with Kafka's usual ones.
     fn used(&self) -> impl Iterator<Item = PathBuf> {
         KAFKA_DIRS.into_iter().chain(OTHER_VOLUMES).filter_map(|dir| self.used_in(Path::new(dir)))
     }

@@ -5,7 +5,7 @@ pub struct Findings {
     /// The reasons why the broker does not start.
     pub refusals: Vec<String>,
     pub warnings: Vec<String>,
-    /// Faults with which release 0.4.0 started.
+    /// Doubts about the data directory.
     tolerated: Vec<String>,
     is_strict: bool,
 }
@@ -24,14 +24,14 @@ impl Findings {
         result.map_err(|reason| self.refuse(reason)).ok()
     }
 
-    /// Records a fault that release 0.4.0 ignored. It is only a warning in a setup that worked with that release.
+    /// Records a doubt about the data directory. It stops a [strict](Self::be_strict) start, and is a warning otherwise.
     pub(crate) fn refuse_if_strict(&mut self, reason: String) {
         if !self.tolerated.contains(&reason) {
             self.tolerated.push(reason);
         }
     }
 
-    /// Notes that this setup uses something that release 0.4.0 lacked.
+    /// Notes that the setup is for Bitnami's image, or has a command of its own.
     pub(crate) fn be_strict(&mut self) {
         self.is_strict = true;
     }

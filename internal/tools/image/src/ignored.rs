@@ -1,6 +1,6 @@
 //! Removes the variables that would stop the start, although the original image or its Kafka ignores them.
 //!
-//! Such a variable stays in effect while the broker accepts it, as in earlier releases.
+//! Such a variable stays in effect while the broker accepts it.
 
 use ottla_engine::settings::{BROKER, KAFKA_NAMES, Setting};
 use ottla_server::config::Protocol;

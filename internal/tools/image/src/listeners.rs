@@ -48,7 +48,7 @@ fn derive_listeners(settings: &mut Settings) {
     let origin = settings.origin(ADVERTISED);
     let advertised = Vec::from_iter(settings.endpoints(ADVERTISED));
     let listeners = match advertised[..] {
-        // Release 0.4.0 ignored `port`, so its clients use 9092.
+        // Clients may use either `port` or 9092.
         [] if let Some(port) = old_port(settings) => format!("PLAINTEXT://:9092,{OLD_PORT}://:{port}"),
         [] => return,
         // Kafka itself, and so Bitnami, keep the usual port. The advertised one is then a port of the host.

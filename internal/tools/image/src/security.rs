@@ -12,11 +12,10 @@ use crate::{
 
 const AUTHORIZER: &str = "authorizer.class.name";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
-const CALLBACK_HANDLER: &str = "sasl.server.callback.handler.class";
 
 /// The settings with a Java class that decides who may do what.
 pub const PLUGINS: [&str; 6] = [
-    CALLBACK_HANDLER,
+    "sasl.server.callback.handler.class",
     "principal.builder.class",
     "ssl.engine.factory.class",
     "security.providers",
@@ -24,13 +23,12 @@ pub const PLUGINS: [&str; 6] = [
     "alter.config.policy.class.name",
 ];
 
-/// Reports the plugins. Returns whether one of them checks passwords, so that those in JAAS may mean something else.
-pub fn check_plugins(settings: &mut Settings, findings: &mut Findings) -> bool {
+/// Refuses the plugins that are not Kafka's own.
+pub fn check_plugins(settings: &mut Settings, findings: &mut Findings) {
     // This is the authorizer's name before Kafka 2.4.
     if settings.get(AUTHORIZER) == Some("kafka.security.auth.SimpleAclAuthorizer") {
         settings.set(AUTHORIZER, "kafka.security.authorizer.AclAuthorizer", settings.origin(AUTHORIZER));
     }
-    let mut checks_passwords = false;
     for (name, given) in
         settings.iter().filter(|(name, _)| PLUGINS.iter().any(|plugin| name.ends_with(plugin)))
     {
@@ -41,14 +39,12 @@ pub fn check_plugins(settings: &mut Settings, findings: &mut Findings) -> bool {
             && !class.starts_with("org.apache.kafka.")
             && !listener.is_some_and(|it| settings.is_controller(it))
         {
-            findings.refuse_if_strict(format!(
+            findings.refuse(format!(
                 "{}: Ottla cannot run the Java class {class:?}, so its checks are missing",
                 given.origin
             ));
-            checks_passwords |= name.ends_with(CALLBACK_HANDLER);
         }
     }
-    checks_passwords
 }
 
 /// Without an authorizer, Kafka allows every client everything, whereas Ottla denies what no ACL allows. The image follows
@@ -66,7 +62,7 @@ pub fn allow_without_authorizer(
     {
         return false;
     }
-    // With release 0.4.0, configured users could not log in. Any other super user could, and may manage ACLs.
+    // A super user that the setup does not define has its login from elsewhere, and may manage ACLs.
     let is_configured =
         |principal: &str| users.iter().any(|user| principal.strip_prefix("User:") == Some(&user.name));
     let super_users = given(container, settings, "super.users").unwrap_or_default();
@@ -76,7 +72,6 @@ pub fn allow_without_authorizer(
         stored.is_some_and(|it| it.follows_kafka() || (!has_own_admin && !it.may_have_rules()));
     if follows_kafka {
         settings.set_default(ALLOW_EVERYONE, "true");
-        findings.be_strict();
         findings.warn(format!("there is no {AUTHORIZER}, so every client may use whatever has no ACL"));
     } else {
         findings.warn(format!(

@@ -30,13 +30,6 @@ pub fn may_replace(container: &Container, path: &str) -> bool {
         && Path::new(path).parent().is_some_and(|dir| container.can_write(dir))
 }
 
-/// Release 0.4.0 did not mark its file, so in a mounted directory it looks like the user's own.
-pub fn may_be_left_over(container: &Container) -> bool {
-    container.volume_of(USUAL_PATH).is_some()
-        && !container.is_mount(USUAL_PATH)
-        && !is_generated(container, USUAL_PATH)
-}
-
 fn is_generated(container: &Container, path: &str) -> bool {
     !container.has(path) || container.read(path).is_ok_and(|it| without_generated_part(&it).trim().is_empty())
 }

@@ -59,12 +59,6 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn read_container(&mut self) {
         let container = self.container;
-        if server_file::may_be_left_over(container) {
-            self.findings.warn(format!(
-                "the broker reads {}. If an older Ottla has generated that file, delete it",
-                server_file::USUAL_PATH
-            ));
-        }
         for path in FILES.into_iter().chain([bitnami::OWN_FILE]).filter(|path| container.has(path)) {
             self.read_file(path);
         }

@@ -145,13 +145,10 @@ fn check(container: &Container, entry: Entry<'_>, findings: &mut Findings) -> Ch
         nodes::check_zookeeper(zookeeper, &settings, stored.is_unused(), findings);
     }
 
-    let has_password_plugin = security::check_plugins(&mut settings, findings);
-    let mut users = users::take(container, entry, &mut settings, findings);
+    security::check_plugins(&mut settings, findings);
+    let users = users::take(container, entry, &mut settings, findings);
     let follows_kafka =
         security::allow_without_authorizer(container, &mut settings, &users, stored.as_ref(), findings);
-    if has_password_plugin {
-        users.clear();
-    }
 
     let config = server_file::load(container, &settings, &container.locate(&data.dir), findings);
     let config = findings.conclude().then_some(config).flatten();

@@ -34,7 +34,7 @@ pub fn take(
         for listener in listeners.iter().filter(|listener| offers_plain(settings, listener)) {
             match plain_modules(container, file.as_deref(), settings, listener) {
                 Ok(modules) => users.extend(plain_users(&modules, listener, findings)),
-                Err(reason) => findings.refuse_if_strict(reason),
+                Err(reason) => findings.refuse(reason),
             }
         }
         let has_admin = has_admin_password(container, settings);
@@ -94,10 +94,7 @@ fn plain_modules(
 
 fn plain_users(modules: &[LoginModule], listener: &str, findings: &mut Findings) -> Vec<ConfiguredUser> {
     for module in modules.iter().filter(|it| !it.class.starts_with("org.apache.kafka.common.security.")) {
-        findings.refuse_if_strict(format!(
-            "Ottla cannot run the login module {:?}: use {PLAIN_MODULE}",
-            module.class
-        ));
+        findings.refuse(format!("Ottla cannot run the login module {:?}: use {PLAIN_MODULE}", module.class));
     }
     let mut users = Vec::new();
     for (option, password) in modules.iter().filter(|it| it.class == PLAIN_MODULE).flat_map(|it| &it.options)
@@ -112,7 +109,7 @@ fn plain_users(modules: &[LoginModule], listener: &str, findings: &mut Findings)
         };
         match checked {
             Ok(()) => users.push(ConfiguredUser::plain(listener, name, password)),
-            Err(why) => findings.refuse_if_strict(format!("the password of the JAAS user {name:?} {why}")),
+            Err(why) => findings.refuse(format!("the password of the JAAS user {name:?} {why}")),
         }
     }
     users

@@ -47,15 +47,16 @@ fn users_that_cannot_be_read_stop_the_start() {
         .refuses(Entry::Launch, &["\"ann\" has ${...}", "\"bob\" is empty"]);
     with_jaas("user_ann").refuses(Entry::Launch, &["/jaas: invalid JAAS in line 1"]);
     with_jaas("; my.Ldap required").refuses(Entry::Launch, &["login module \"my.Ldap\""]);
+    with_jaas("user_ann")
+        .with(&["OTTLA_ADMIN_PASSWORD=secret"])
+        .refuses(Entry::Launch, &["/jaas: invalid JAAS in line 1"]);
 }
 
 #[test]
-fn a_plugin_stops_the_start_unless_the_setup_worked_with_release_0_4() {
+fn a_plugin_stops_the_start_even_with_an_administrator() {
     let setup = with_jaas("user_ann=hash").with(&["KAFKA_SASL_SERVER_CALLBACK_HANDLER_CLASS=my.Hashes"]);
     setup.refuses(Entry::Launch, &["Java class \"my.Hashes\""]);
-    let started = setup.with(&["OTTLA_ADMIN_PASSWORD=secret"]).launch();
-    assert!(started.warnings.contains("Java class \"my.Hashes\""));
-    assert_eq!(started.users(), [""; 0]);
+    setup.with(&["OTTLA_ADMIN_PASSWORD=secret"]).refuses(Entry::Launch, &["Java class \"my.Hashes\""]);
 }
 
 #[test]

@@ -223,8 +223,7 @@ fn confluent_locals_listener_needs_no_protocol() {
 }
 
 #[test]
-fn an_unmarked_file_in_a_volume_is_reported() {
+fn an_unmarked_file_in_a_volume_is_read() {
     let started = Setup::new(&[]).mount("/opt/kafka/config").file(USUAL_PATH, "num.partitions=2").launch();
     assert_eq!(started.get("num.partitions"), Some("2"));
-    assert!(started.warnings.contains("If an older Ottla has generated"));
 }
