@@ -56,11 +56,20 @@ fn the_files_of_kcat_and_confluent_work_or_the_error_names_the_cause() {
 }
 
 #[test]
-fn data_in_a_directory_named_tilde_stays_in_use() {
+fn data_in_a_directory_named_tilde_stops_the_start() {
     let shell = Shell::new("");
-    let data = "HOME=/home/a ottla serve --data=~/data --show-config | grep -o -e '^data = [^ ]*' -e 'directory named ~'";
-    shell.check(data, r#"data = "/home/a/data""#);
-    shell.check(&format!("mkdir -p ./~/data; {data}"), "data = \"~/data\"\ndirectory named ~");
+    let show = |data| {
+        format!(
+            "HOME=/home/a ottla serve --data={data} --show-config 2>&1 | grep -o -e '^data = [^ ]*' -e 'move ./~.*'"
+        )
+    };
+    shell.check(&show("~/data"), r#"data = "/home/a/data""#);
+    shell.check(
+        "mkdir -p ./~/data; HOME=/home/a ottla serve --data=~/data --show-config &>/dev/null",
+        "[exit 2]",
+    );
+    shell.check(&show("~/data"), "move ./~/data to /home/a/data, or write ./~/data");
+    shell.check(&show("./~/data"), r#"data = "./~/data""#);
 }
 
 #[test]

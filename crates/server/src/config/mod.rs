@@ -501,10 +501,15 @@ impl Layered {
                 )
             }));
         } else if data.starts_with("~") {
-            notes.push(format!(
-                "the data directory is in a directory named ~, not in the home directory; to end that, stop the broker and move ./{}",
-                data.display()
-            ));
+            if let Some((at_home, place)) = home::at_home(&data).zip(places.get("data")) {
+                let reason = format!(
+                    "the data is in a directory named ~, not in the home directory; move ./{0} to {1}, or write ./{0}",
+                    data.display(),
+                    at_home.display()
+                );
+                return Err(ConfigError::new(place.clone(), reason));
+            }
+            notes.push("this user has no home directory, so the data is in a directory named ~".into());
         }
         places.extend(listen.first().map(|given| ("listen", given.place.clone())));
         places.extend(advertise.as_ref().map(|given| ("advertise", given.place.clone())));

@@ -6,7 +6,7 @@ use std::{
 };
 
 /// The path that the user means. If the working directory has that very path under a directory named `~`, it stays as it
-/// is, because releases up to 0.2.0 created such directories and kept data in them.
+/// is. So the broker notices data there and refuses to start, instead of starting empty in the home directory.
 pub fn expand(path: impl Into<PathBuf>) -> PathBuf {
     let path = path.into();
     at_home(&path).filter(|_| path.symlink_metadata().is_err()).unwrap_or(path)
