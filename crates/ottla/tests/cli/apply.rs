@@ -240,15 +240,25 @@ fn several_files_count_as_one_and_drift_has_an_exit_code() {
 
 #[test]
 #[ignore = "needs util-linux's script: run .ci/check-ignored"]
-fn only_a_person_at_a_terminal_is_asked_about_new_partitions() {
+fn a_person_at_a_terminal_is_asked_about_new_partitions() {
     let broker = broker();
     let shell = Shell::new(broker.address());
     write(&shell, "[topics.a]\npartitions = 2");
     let at_terminal = "ottla topic create a -p 1 >out; echo n | script -qec 'ottla apply f' /dev/null | grep -c 'cannot be removed'";
+    shell.check(at_terminal, "1");
+}
+
+#[test]
+fn a_script_needs_consent_for_new_partitions() {
+    let broker = broker();
+    let shell = Shell::new(broker.address());
+    write(&shell, "[topics.a]\npartitions = 2");
+    let plan = "~ topic a: partitions = 2 (was 1)";
     shell.check(
-        &format!("{at_terminal}; ottla apply f"),
-        "1\n~ topic a: partitions = 2 (was 1)\nChanges made: 1.",
+        "ottla topic create a -p 1 >out; ottla apply f",
+        &format!("{plan}\nottla: nothing was changed\n[..]--yes.\n[exit 6]"),
     );
+    shell.check("ottla apply f --yes", &format!("{plan}\nChanges made: 1."));
 }
 
 #[test]

@@ -13,10 +13,7 @@ mod settings;
 mod sources;
 mod step;
 
-use std::{
-    io::{self, IsTerminal},
-    path::PathBuf,
-};
+use std::path::PathBuf;
 
 use futures_util::future::join_all;
 use ottla_client::Admin;
@@ -119,8 +116,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     } else {
         let is_risky = changes.iter().any(|it| it.risk.is_some());
         let grows = steps.iter().any(|it| it.stage == Stage::Partitions);
-        // Scripts for release 0.4 add partitions without --yes.
-        if is_risky || !losses.is_empty() || (grows && io::stdin().is_terminal()) {
+        if is_risky || !losses.is_empty() || grows {
             let growth = if grows { "New partitions cannot be removed, and keys will move. " } else { "" };
             let risks = if is_risky { "The changes marked with ! need your consent. " } else { "" };
             let question = format!("{growth}{risks}Make all changes?");
