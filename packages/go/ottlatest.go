@@ -134,7 +134,7 @@ func run(t testing.TB, args []string) ([]byte, error) {
 	defer time.AfterFunc(patience, func() { _ = command.Process.Kill() }).Stop()
 	line, err := bufio.NewReader(output).ReadBytes('\n')
 	if err != nil {
-		return nil, fmt.Errorf("%s did not start, and this log has the reason; it must have version 0.3 or later", command.Path)
+		return nil, fmt.Errorf("%s did not start, and this log has the reason", command.Path)
 	}
 	return line, nil
 }

@@ -160,10 +160,8 @@ class Broker:
         drop: Literal["before", "after"] | None = None,
     ) -> Rule:
         """Adds a fault for some requests. Give exactly one of `delay_ms`, `error` and `drop`. A `partition` needs a `topic`."""
-        conditions = {"request": request, "topic": topic, "client": client, "broker": broker, "count": count}
-        if partition is not None:  # OTTLA_BINARY may name version 0.3, which refuses this field.
-            conditions["partition"] = partition
-        added = self._call("POST", "rules", {**conditions, "delay_ms": delay_ms, "error": error, "drop": drop})
+        conditions = {"request": request, "topic": topic, "partition": partition, "client": client, "broker": broker}
+        added = self._call("POST", "rules", {**conditions, "count": count, "delay_ms": delay_ms, "error": error, "drop": drop})
         return Rule(self, added["id"])
 
     def _call(self, method: str, path: str, body: Mapping[str, object] | None = None) -> dict[str, Any]:

@@ -154,7 +154,7 @@ impl Acl {
         Self { pattern: AclPattern::Prefixed, ..self }
     }
 
-    /// Applies only to clients with this IP address. Kafka 4.4 and Ottla after 0.3.0 also take a network, such as `10.0.0.0/8`.
+    /// Applies only to clients with this IP address. Kafka 4.4 and Ottla also take a network, such as `10.0.0.0/8`.
     pub fn host(self, host: impl Into<String>) -> Self {
         Self { host: host.into(), ..self }
     }

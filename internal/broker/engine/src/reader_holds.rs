@@ -42,7 +42,7 @@ impl ReaderHolds {
         }
     }
 
-    /// Does that on all brokers, because any of them may lead the partitions soon. Release 0.5 ignores the call.
+    /// Does that on all brokers, because any of them may lead the partitions soon.
     pub(crate) async fn hold_everywhere(
         &self,
         ownership: &Ownership,

@@ -52,7 +52,6 @@
   {{- join "," $hosts -}}
 {{- end -}}
 
-{{/* An upgrade from 0.3.0 with --reuse-values has no `backup`. */}}
 {{- define "ottla.bucket" -}}
   {{- empty (.Values.backup).url | ternary .Values.cluster.bucket .Values.backup | toYaml -}}
 {{- end -}}

@@ -192,7 +192,7 @@ impl Delivery {
                 leader_epoch: LeaderEpoch::NONE,
                 metadata: metadata.clone(),
                 committed_at: self.env.clock.wall(),
-                // A broker of release 0.4 would let the mark expire otherwise.
+                // A mark never expires.
                 expires_at: Some(TimestampMs(i64::MAX)),
             };
             QueueChange::Commit(group_of(group, part), row)

@@ -323,7 +323,7 @@ impl Delivery {
         if let Some(id) = letter.source_id {
             return Ok((id == source.topic.id || letter.job_time == Some(produced_at)).then_some(job));
         }
-        // The letters of Apache Kafka and of release 0.5 have no id. If the group cannot rule out a new topic, timestamps tell the
+        // A letter may have no id, as those of Apache Kafka. If the group cannot rule out a new topic, timestamps tell the
         // topic's age. The first records count too, because the clock of the job's producer may be ahead.
         let first = start..start.saturating_add(FIRST_OFFSETS).min(offset);
         let predates_letter = source.since.is_some_and(|it| it <= time)

@@ -372,7 +372,7 @@ async fn forget_unused_share_group(groups: &Groups, id: &str, expiry: Expiry) ->
         if is_unchanged && row.empty_since.is_some() {
             let _ = group.delete(step);
         } else if is_unchanged {
-            // Release 0.5 has stored no time, so the retention begins now.
+            // The stored row has no time, so the retention begins now.
             let row = GroupRow { empty_since: Some(expiry.now), ..row };
             step.outcome.changes.push(GroupChange::PutGroup(row));
         }

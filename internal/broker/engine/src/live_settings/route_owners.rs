@@ -1,7 +1,7 @@
 //! The users who have set up schedules and dead-letter routes.
 //!
-//! An owner is no setting of its topic or group: pending records outlive those settings, and release 0.3 does not start with an
-//! unknown topic setting. So the store has each owner as the settings of a group with a reserved id.
+//! An owner is no setting of its topic or group: pending records outlive those settings.
+//! So the store has each owner as the settings of a group with a reserved id.
 
 use std::sync::Arc;
 

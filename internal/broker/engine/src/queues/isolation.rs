@@ -2,7 +2,7 @@
 //!
 //! A member has a session with each leader. So in a cluster, the leader of such a job first asks the other brokers whether the member
 //! holds jobs of theirs. A broker that was asked gives the member no job until it has asked in turn, and no broker objects.
-//! A broker that does not answer, or has release 0.5, does not object.
+//! A broker that does not answer does not object.
 //!
 //! Workers without a session cannot be told apart. For them, such a job only keeps clear of its *rivals*: the group's other jobs
 //! that may have crashed a worker. Each leader locks its job before it looks for rivals, so two rivals never both go out.

@@ -33,7 +33,7 @@ pub struct FailureNote {
 struct MemberNote {
     #[serde(flatten)]
     failure: FailureNote,
-    /// Whether the worker releases the job without having started it. Release 0.5 ignores this.
+    /// Whether the worker releases the job without having started it.
     #[serde(default)]
     unstarted: bool,
 }

@@ -110,7 +110,6 @@ impl Queues {
         let answers = join_all(Vec::from_iter(leaders.into_iter().map(ask))).await;
         let mut told = BTreeMap::new();
         for answer in answers.into_iter().flatten() {
-            // A broker of release 0.3 answers with an error.
             let partitions: Vec<LeaderProgress> = serde_json::from_slice(&answer).unwrap_or_default();
             told.extend(partitions.into_iter().map(|it| (it.log, it)));
         }

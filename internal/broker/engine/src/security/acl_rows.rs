@@ -1,7 +1,7 @@
-//! The stored form of permissions.
+//! The stored form of permissions, with the migration of Allows for networks.
 //!
 //! Versions up to 0.3.0 stored an Allow for a network, and ignored it. An upgrade must not grant it. So it counts only together
-//! with a second row, its confirmation, which has a suffix after the host. Those versions can still remove the first row.
+//! with a second row, its confirmation, which has a suffix after the host.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -58,7 +58,7 @@ impl Definition {
         let title = documents[0].1["title"].as_str().map(String::from);
         let (graph, flaw) = match compile::compile(&documents, true) {
             Ok(graph) => (graph, None),
-            // Releases up to 0.3 stored such schemas, because they read them as draft 7.
+            // A registry may have stored schemas that are valid only as draft 7.
             Err(flaw) => (compile::compile(&documents, false)?, Some(flaw)),
         };
         let backtracks = graph.patterns.iter().any(pattern::Pattern::backtracks);

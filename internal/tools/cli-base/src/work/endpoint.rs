@@ -108,7 +108,7 @@ impl Endpoint {
         self.is_stopping.set(true);
     }
 
-    /// The job waits here for a connection, because Apache Kafka and release 0.5 count each release as a delivery.
+    /// The job waits here for a connection, because Apache Kafka counts each release as a delivery.
     pub async fn run(&self, job: &Job) -> Outcome {
         let mut headers = self.headers.clone();
         for (name, value) in job.facts() {

@@ -1,8 +1,8 @@
 //! The mark of an unfinished undelete: a commit of [`MARK_GROUP`] in the topic's first partition. Deleting a topic deletes its
 //! commits, so the mark cannot pass to another topic of the same name.
 //!
-//! Its metadata is `TIME NAME PARTITIONS GROUPS PAUSED...`. It has only the first two words just after the topic's creation, and if
-//! version 0.5.0 has written it.
+//! Its metadata is `TIME NAME PARTITIONS GROUPS PAUSED...`. It may have only the first two words, as it does just after the topic's
+//! creation.
 
 use ottla_cli_base::failure::Result;
 use ottla_client::{Admin, admin::Commit};

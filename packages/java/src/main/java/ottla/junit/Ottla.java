@@ -66,9 +66,7 @@ public final class Ottla implements AutoCloseable {
         }
         process.destroy();
         String reason =
-                line == null
-                        ? "its standard error has the reason; it must have version 0.3 or later"
-                        : Json.text(line, "error");
+                line == null ? "its standard error has the reason" : Json.text(line, "error");
         throw new IllegalStateException("ottla did not start: " + reason);
     }
 
