@@ -67,8 +67,6 @@ pub enum OperatorCall {
     RemoveRetained(RetainedName),
     /// Describes the MQTT routes of the broker that gets the call, whether or not it is the active one.
     MqttRoutes,
-    /// Tells how near the queues of the broker that gets the call are to their limits. Only the doctor of 0.3 needs it.
-    Queues,
     /// Lists the [conditions](crate::conditions) of the broker that gets the call.
     Conditions,
     /// Lists the partition and the first offset of each hanging transaction of a topic, where the broker that gets the call leads.
@@ -152,9 +150,7 @@ impl OperatorCall {
     pub fn permission(&self) -> (Operation, ResourceKind, &str) {
         let on_cluster = |operation| (operation, ResourceKind::Cluster, CLUSTER);
         match self {
-            Self::Sessions(..) | Self::Session(..) | Self::Queues | Self::Conditions => {
-                on_cluster(Operation::Describe)
-            }
+            Self::Sessions(..) | Self::Session(..) | Self::Conditions => on_cluster(Operation::Describe),
             Self::DisconnectUser(_)
             | Self::EndLogins(_)
             | Self::RemoveUser(_)
@@ -188,7 +184,6 @@ impl OperatorCall {
             | Self::WouldTakeOver(_)
             | Self::MqttRoutes
             | Self::HangingTransactions(_)
-            | Self::Queues
             | Self::Conditions => None,
         }
     }
@@ -347,10 +342,6 @@ impl Operator {
         }
         if let OperatorCall::WouldTakeOver(user) = &call {
             return Ok(json!(self.security.would_take_over(user)));
-        }
-        if let OperatorCall::Queues = call {
-            let health = self.monitor.queue_health(PAGE_ITEMS_MAX).await;
-            return health.map_err(|error| OperatorError::Unavailable(error.to_string()));
         }
         if let OperatorCall::Conditions = call {
             // The user is unknown here, so the answer has no names.

@@ -63,7 +63,6 @@ impl Server {
                     | OperatorCall::WouldTakeOver(_)
                     | OperatorCall::MqttRoutes
                     | OperatorCall::HangingTransactions(_)
-                    | OperatorCall::Queues
                     | OperatorCall::Conditions
                     | OperatorCall::TestAlerts => {
                         Err(OperatorError::Invalid("this call is not for the MQTT server".into()))

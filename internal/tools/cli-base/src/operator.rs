@@ -23,8 +23,7 @@ pub async fn brokers(admin: &Admin) -> Result<Vec<i32>> {
 /// Sends a call to a broker, and reads the answer.
 pub async fn call<T: DeserializeOwned>(admin: &Admin, broker: i32, call: &Value) -> Result<T> {
     let answer = admin.operate(broker, call.to_string().into()).await?;
-    let answer = answer
-        .ok_or_else(|| Failure::other("this command needs a broker of Ottla that is newer than 0.2.0"))?;
+    let answer = answer.ok_or_else(|| Failure::other("this command needs an Ottla broker"))?;
     read(&answer)
 }
 
@@ -43,7 +42,7 @@ pub async fn call_any<T: DeserializeOwned>(admin: &Admin, call: &Value) -> Resul
     }
 }
 
-/// The brokers' figures for a queue. `None` if they are of Kafka, or of an Ottla before 0.4.0.
+/// The brokers' figures for a queue. `None` if they are of Kafka.
 ///
 /// Any broker can answer. One that fails goes to the end of the list.
 pub async fn describe_queue<T: DeserializeOwned>(
@@ -56,8 +55,6 @@ pub async fn describe_queue<T: DeserializeOwned>(
         let answer = admin.operate(brokers[0], json!({ "describe_queue": queue }).to_string().into()).await;
         match answer.map_err(Failure::from).and_then(|it| it.as_deref().map(read).transpose()) {
             Ok(description) => return Ok(description),
-            // This broker does not know the call, but another may be upgraded.
-            Err(failure) if failure.exit == Exit::Usage => {}
             Err(failure) => outcome = Err(failure),
         }
         brokers.rotate_left(1);

@@ -90,7 +90,7 @@ async fn find(mirror: &Mirror, target_takes_ids: bool) -> Result<Vec<String>> {
             )));
         }
     } else if !target_takes_ids {
-        return Err(Failure::other("only an Ottla after 0.2.0 can take them"));
+        return Err(Failure::other("only an Ottla broker can take them"));
     }
     Ok(listed.transactions.into_iter().map(|it| it.id).collect())
 }

@@ -10,7 +10,6 @@ use ottla_storage::{
     StateStoreError,
     conditions::{Case, CaseSize, CommandKind, Named},
 };
-use serde_json::{Value, json};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
@@ -170,28 +169,4 @@ fn blocked(monitor: &Monitor, waiting: &[Waiting], has_dead_letters: bool) -> Ve
     };
     let own = waiting.iter().filter(|it| monitor.env.ownership.coordinates(&it.topic));
     own.filter(|it| it.has_dead_letters == has_dead_letters).filter_map(case).collect()
-}
-
-impl Monitor {
-    /// The answer to `OperatorCall::Queues`, for the doctor of 0.3.
-    pub(crate) async fn queue_health(&self, items_max: usize) -> Result<Value, StateStoreError> {
-        let waiting_bytes: u64 = self.delivery.waiting().await?.iter().map(|it| it.bytes).sum();
-        let stalled = self.queues.stalled_groups();
-        let memory = self.queues.memory();
-        let limits = &self.env.settings().queues;
-        Ok(json!({
-            "memory": {
-                "bytes": memory.used(),
-                "limit": memory.total(),
-                "is_almost_full": self.queues.is_memory_almost_full(),
-            },
-            "waiting": {
-                "bytes": waiting_bytes,
-                "limit": limits.waiting_bytes_max,
-                "is_almost_full": limits.is_space_almost_full(waiting_bytes),
-            },
-            "stalled": Vec::from_iter(stalled.iter().map(|(group, count)| (&**group, count)).take(items_max)),
-            "oversized": Vec::from_iter(self.delivery.oversized_records().iter().map(|(topic, what)| (&**topic, what)).take(items_max)),
-        }))
-    }
 }

@@ -57,7 +57,7 @@ async fn answer_tests(alerts: Rc<Alerts>, mut tests: mpsc::Receiver<oneshot::Sen
             async { Some(outcome(HEARTBEAT_URL, heartbeat::call(config.heartbeat.as_ref()?).await)) },
         );
         let mut outcomes = Vec::from_iter(alert.into_iter().chain(heartbeat));
-        // The command of version 0.5 would take a further outcome for a further URL.
+        // Each outcome stands for one URL, so the first one carries the warnings.
         if let Some(first) = outcomes.first_mut().filter(|_| !warnings.is_empty()) {
             first["warnings"] = json!(warnings);
         }

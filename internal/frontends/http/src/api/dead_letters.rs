@@ -253,8 +253,6 @@ async fn plan(request: &Request, discards: bool) -> Answer {
 struct ResendPart {
     partitions: usize,
     sent: usize,
-    /// Version 0.4 sends none.
-    #[serde(default)]
     discarded: usize,
     skipped: usize,
     has_more: bool,

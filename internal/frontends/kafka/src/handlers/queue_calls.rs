@@ -35,7 +35,7 @@ const COUNT_PATIENCE: Duration = Duration::from_secs(2);
 pub(super) enum QueueCall {
     /// Counts the jobs of a share group in each partition.
     DescribeQueue(String),
-    /// Sends the dead letters of a share group again, in the partitions that this broker leads.
+    /// Sends the dead letters of a share group again, in the partitions that this broker leads. The command of release 0.6 uses it.
     ResendLetters(String),
     /// The same for chosen letters, or to discard them.
     HandleLetters(String, LetterChoice),

@@ -147,7 +147,7 @@ impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::NoRegistry => Self::other("this cluster has no schema registry")
-                .hint("Only brokers of Ottla that are newer than 0.2.0 have one."),
+                .hint("Only Ottla brokers have one built in."),
             Refusal::Failed(failure) => failure,
             Refusal::Answered { status, code, message } => match (status, code) {
                 (400, _) | (_, INVALID_SCHEMA) => Self::usage(message),

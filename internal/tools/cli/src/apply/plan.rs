@@ -194,7 +194,7 @@ impl Planner<'_> {
         let config = match self.admin.describe_configs([group.clone()]).await?.remove(0).1 {
             Ok(config) if config.get(WORK_QUEUE).is_some() => config,
             Err(error) if error.code_name() != Some("INVALID_REQUEST") => return Err(error.into()),
-            _ => return Err(Failure::other("queues need brokers of Ottla that are newer than 0.3")),
+            _ => return Err(Failure::other("queues need an Ottla broker")),
         };
         let begun = BTreeSet::from_iter(lookup::queue_topics(self.admin, name).await?);
         for topic in begun.difference(&queue.topics) {

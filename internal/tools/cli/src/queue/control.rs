@@ -1,7 +1,7 @@
 //! `ottla queue pause`, `resume`, `purge` and `delete`. `ottla_engine::queue_admin` has the rules of the last two.
 
 use ottla_client::{Admin, admin::ConfigResource};
-use serde::{Deserialize, de::IgnoredAny};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{describe, list};
@@ -40,9 +40,6 @@ pub async fn set_paused(queue: &str, is_paused: bool, context: &Context) -> Resu
     let admin = &context.admin().await?;
     let group = ConfigResource::group(queue);
     lookup::queue(admin, queue).await?;
-    if is_paused {
-        check_all_can_pause(admin).await?;
-    }
     match is_paused {
         true => config::change(admin, group, &[(PAUSED.into(), "true".into())], &[]).await?,
         false => config::change(admin, group, &[], &[PAUSED.into()]).await?,
@@ -50,18 +47,6 @@ pub async fn set_paused(queue: &str, is_paused: bool, context: &Context) -> Resu
     let verb = if is_paused { "Paused" } else { "Resumed" };
     let table = Table::of(&["queue", "paused"], [row![queue, is_paused]]);
     context.print_changes(&table, |row| format!("{verb} queue {}.", row[0]))
-}
-
-/// During an upgrade, a broker of release 0.4 would ignore the pause. Such a broker does not know the call that counts letters either.
-async fn check_all_can_pause(admin: &Admin) -> Result {
-    for broker in operator::brokers(admin).await? {
-        let answer = operator::call::<IgnoredAny>(admin, broker, &json!("count_letters")).await;
-        if answer.is_err_and(|it| it.exit == Exit::Usage) {
-            return Err(Failure::other(format!("broker {broker} is too old to pause a queue"))
-                .hint("Upgrade all brokers first, or stop the workers."));
-        }
-    }
-    Ok(())
 }
 
 pub async fn purge(queue: &str, consent: Consent, context: &Context) -> Result {

@@ -85,7 +85,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     let mut setup = Setup { admin, has_changed: false };
     let present = setup.settings(&group, &[WORK_QUEUE, OFFSET_RESET, LETTERS_TOPIC]).await?;
     if present.iter().all(|it| it.name != WORK_QUEUE) {
-        return Err(Failure::other("this command needs brokers of Ottla that are newer than 0.3"));
+        return Err(Failure::other("this command needs an Ottla broker"));
     }
     let chosen = |name| given_value(&of_group, name).or_else(|| own_value(&present, name));
     let Letters { topic: letters, lifted } = choose_letters(admin, queue, chosen(LETTERS_TOPIC)).await?;

@@ -47,8 +47,6 @@ pub struct Description {
     is_complete: bool,
     /// Whether the broker has paused the retries.
     pub is_paused: bool,
-    /// Version 0.4 sends none.
-    #[serde(default)]
     pub is_paused_by_operator: bool,
     pub has_http_workers: bool,
     dead_letter_topic: Option<String>,
@@ -111,7 +109,7 @@ pub async fn members(admin: &Admin, queue: &str) -> Result<Option<usize>> {
 
 pub async fn ask(admin: &Admin, brokers: &mut [i32], queue: &str) -> Result<Description> {
     let description = operator::describe_queue(admin, brokers, queue).await?;
-    description.ok_or_else(|| Failure::other("this command needs a broker of Ottla 0.4.0 or later"))
+    description.ok_or_else(|| Failure::other("this command needs an Ottla broker"))
 }
 
 impl Description {

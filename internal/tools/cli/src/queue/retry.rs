@@ -59,8 +59,6 @@ struct Step {
     led: Vec<i32>,
     records: usize,
     sent: usize,
-    /// Version 0.4 sends none.
-    #[serde(default)]
     discarded: usize,
     skipped: usize,
     more: bool,

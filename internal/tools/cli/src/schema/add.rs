@@ -49,7 +49,7 @@ struct Verdict {
     messages: Vec<String>,
 }
 
-/// An answer of the registry. Brokers before 0.4 send no warnings.
+/// An answer of the registry. It leaves out an empty list of warnings.
 #[derive(Deserialize)]
 struct Warned<T> {
     #[serde(flatten)]

@@ -8,7 +8,7 @@ use ottla_client::{
 use serde::Deserialize;
 
 use super::Partial;
-use crate::{doctor::report::Fault, failure::Exit, operator};
+use crate::{doctor::report::Fault, operator};
 
 /// A setting of every release of Ottla, and of no other broker.
 const OWN_SETTING: &str = "memory.budget";
@@ -27,7 +27,7 @@ pub struct Conditions {
 pub struct Backup {
     /// `None` until the first copy after a start.
     pub lag_ms: Option<u64>,
-    /// The time since the daily check last succeeded. `None` until then, and from a broker of release 0.4.
+    /// The time since the daily check last succeeded. `None` until then.
     pub check_age_ms: Option<u64>,
     pub download_bytes: u64,
 }
@@ -59,9 +59,7 @@ pub struct CommandLine {
 /// The outcome of asking a broker that may not be Ottla.
 pub enum Outcome {
     Answered(Conditions),
-    /// It knows other calls of Ottla, but not this one.
-    Older,
-    /// Apache Kafka ignores the call, and so does Ottla before 0.3.
+    /// Apache Kafka ignores the call.
     Ignored,
     Failed(String),
 }
@@ -82,7 +80,6 @@ pub async fn ask(admin: &Admin, brokers: Vec<i32>, reached: &[i32]) -> Vec<(i32,
         let outcome = match admin.operate(id, r#""conditions""#.into()).await {
             Ok(Some(answer)) => match operator::read(&answer) {
                 Ok(conditions) => Outcome::Answered(conditions),
-                Err(failure) if failure.exit == Exit::Usage => Outcome::Older,
                 Err(failure) => Outcome::Failed(failure.message),
             },
             Err(error) if error.kind() != ErrorKind::UnsupportedVersion => Outcome::Failed(error.to_string()),
@@ -107,10 +104,7 @@ impl Partial<(i32, Conditions)> {
                     all.gaps.extend(answer.unknown.iter().map(|gap| format!("at broker {id}, {gap}")));
                     all.known.push((id, answer));
                 }
-                (Outcome::Older, _) | (Outcome::Ignored, Some(true)) => {
-                    all.gaps
-                        .push(format!("broker {id} runs an Ottla before 0.4, which reports no conditions"));
-                }
+                (Outcome::Ignored, Some(true)) => all.gaps.push(format!("broker {id} reports no conditions")),
                 (Outcome::Failed(why), None | Some(true)) => all.gaps.push(format!("broker {id}: {why}")),
                 (Outcome::Ignored | Outcome::Failed(_), _) => {}
             }

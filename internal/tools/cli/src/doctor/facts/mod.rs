@@ -32,7 +32,7 @@ use certificates::Certificates;
 use conditions::Conditions;
 use network::Network;
 use probe::Probe;
-use queues::{Health, Route, SCHEDULE_TARGET};
+use queues::{Route, SCHEDULE_TARGET};
 use watch::Watch;
 
 const TIMEOUT: &str = "default.api.timeout.ms";
@@ -77,8 +77,6 @@ pub struct Cluster {
     pub http_queues: Vec<String>,
     /// The topics for dead letters and for scheduled records.
     pub routes: Partial<Route>,
-    /// The limits of queues in each broker that reports no conditions. Empty without queues.
-    pub queue_health: Partial<(i32, Health)>,
     /// The MQTT routes of each broker, in words.
     pub mqtt_routes: Partial<(i32, String)>,
     /// The open transactions of each partition.
@@ -166,10 +164,6 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
         is_all_reached,
         versions: Partial::of(versions),
         quorum: quorum.ok(),
-        queue_health: match share_groups.known.is_empty() && schedules.is_empty() {
-            true => Partial::unknown(Vec::new()),
-            false => queues::health(&admin, &settings.known, &conditions.known).await,
-        },
         http_queues: queues::with_http_workers(&admin, &share_groups.known, &conditions.known).await,
         mqtt_routes: mqtt::routes(&admin, &settings.known).await,
         conditions,

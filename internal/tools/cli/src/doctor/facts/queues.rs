@@ -1,5 +1,4 @@
 //! Finds the topics to which brokers append records themselves: dead letters of share groups, and scheduled records.
-//! It also asks the brokers of Ottla 0.3 about the limits of their queues.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +7,6 @@ use ottla_client::{
     Admin, ErrorKind,
     admin::{ConfigDescription, ConfigResource},
 };
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{Group, Partial, conditions::Conditions, text};
@@ -18,29 +16,6 @@ use crate::operator;
 pub const SCHEDULE_TARGET: &str = "schedule.target";
 /// The setting of a share group that names its topic for dead letters.
 const DEAD_LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
-/// The setting of a broker that limits the waiting records. Only Ottla has it.
-pub const WAITING_BYTES: &str = "queue.waiting.bytes";
-
-/// How near the queues of a broker are to their limits.
-#[derive(Deserialize)]
-pub struct Health {
-    pub memory: Usage,
-    /// The scheduled records and dead letters of the whole cluster.
-    pub waiting: Usage,
-    /// Share groups, each with the number of partitions that records in back-off have stalled.
-    pub stalled: Vec<(String, usize)>,
-    /// Topics, each with a description of a record or a batch that is too large to be passed on.
-    #[serde(default)]
-    pub oversized: Vec<(String, String)>,
-}
-
-#[derive(Clone, Copy, Deserialize)]
-pub struct Usage {
-    pub bytes: u64,
-    pub limit: u64,
-    #[serde(default)]
-    pub is_almost_full: bool,
-}
 
 /// A share group or a topic that sends records to another topic.
 pub struct Route {
@@ -85,7 +60,7 @@ pub async fn routes(admin: &Admin, groups: &[Group], schedules: Vec<(String, Str
     routes
 }
 
-/// Finds the groups with a backlog whose workers use HTTP, and so are no members. Only brokers with conditions can tell.
+/// Finds the groups with a backlog whose workers use HTTP, and so are no members. Only Ottla's brokers can tell.
 pub async fn with_http_workers(
     admin: &Admin,
     groups: &[Group],
@@ -102,19 +77,4 @@ pub async fn with_http_workers(
         .into_iter()
         .flatten()
         .collect()
-}
-
-/// Asks each broker that has Ottla's queues, unless it has reported their limits as conditions.
-pub async fn health(
-    admin: &Admin,
-    settings: &[(ConfigResource, ConfigDescription)],
-    conditions: &[(i32, Conditions)],
-) -> Partial<(i32, Health)> {
-    let ids = Vec::from_iter(settings.iter().filter_map(|(resource, settings)| match resource {
-        ConfigResource::Broker(id) if conditions.iter().all(|(other, _)| other != id) => {
-            settings.get(WAITING_BYTES).map(|_| *id)
-        }
-        _ => None,
-    }));
-    Partial::of_brokers(admin, ids, "queues", "queues").await
 }

@@ -5,7 +5,6 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use ottla_health::{
     consumers::{EARLIER_LOSSES, GROUP_STOPPED, LAG_EXPLAINED},
     lag::{Look, Verdict, judge},
-    queues::QUEUE_STALLED,
 };
 
 use super::{Commands, numbered};
@@ -146,11 +145,7 @@ pub fn verdict(
     limit: Option<i64>,
 ) -> Verdict {
     let Group { id, members, progress } = group;
-    let is_reported = &|code: &str| {
-        // A broker of Ottla 0.3 has no conditions, but names its stalled queues.
-        let mut stalled = cluster.queue_health.known.iter().flat_map(|(_, it)| &it.stalled);
-        cluster.conditions.has(code, id) || (code == QUEUE_STALLED.code && stalled.any(|it| it.0 == *id))
-    };
+    let is_reported = &|code: &str| cluster.conditions.has(code, id);
     let is_running = *members > 0 || cluster.http_queues.contains(id);
     let uncommitted = uncommitted(progress).unwrap_or(0);
     let known = group.lag();

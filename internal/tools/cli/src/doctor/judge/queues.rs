@@ -1,13 +1,10 @@
-//! Faults of queues: backlogs of share groups, reached limits, and dead letters or scheduled records that cannot reach their topic.
+//! Faults of queues: backlogs of share groups, and dead letters or scheduled records that cannot reach their topic.
 
 use std::cmp::Reverse;
 
 use ottla_health::{
     lag::Verdict,
-    queues::{
-        DEAD_LETTERS_BLOCKED, Obstacle, QUEUE_MEMORY, QUEUE_OVERSIZED, QUEUE_SPACE, QUEUE_STALLED,
-        SCHEDULE_BLOCKED, Target, obstacle, remedy,
-    },
+    queues::{DEAD_LETTERS_BLOCKED, Obstacle, SCHEDULE_BLOCKED, Target, obstacle, remedy},
 };
 
 use super::{
@@ -18,10 +15,10 @@ use crate::{
     doctor::{
         facts::{
             Cluster, Group,
-            queues::{Route, SCHEDULE_TARGET, Usage, WAITING_BYTES},
+            queues::{Route, SCHEDULE_TARGET},
             text,
         },
-        report::{Check, Fault, Status, command_of, counted},
+        report::{Check, Fault, Status, counted},
     },
     lookup::{DEAD_LETTERS_ENABLE, ORDER_TOPIC},
     terminal::quoted,
@@ -74,41 +71,7 @@ pub fn all(cluster: &Cluster, lag_max: Option<i64>, ottla: Commands<'_>) -> Opti
         check.find(fault, id, behind(group), ottla.about("group describe", id, ""));
     }
     routes.known.iter().for_each(|it| route(it, cluster, &mut check, ottla));
-    limits(cluster, &mut check, ottla);
     Some(check)
-}
-
-/// Later brokers than those of Ottla 0.3 report these limits as conditions.
-fn limits(cluster: &Cluster, check: &mut Check, ottla: Commands<'_>) {
-    check.skip(&cluster.queue_health.gaps);
-    for (id, health) in &cluster.queue_health.known {
-        for (group, partitions) in &health.stalled {
-            let command = format!("config set --group={} share.retry.backoff.ms=MILLISECONDS", quoted(group));
-            let detail = format!("in {} of broker {id}", counted(*partitions, "partition"));
-            check.find(&Fault::of(&QUEUE_STALLED), group, detail, ottla.run(&command));
-        }
-        for (topic, what) in &health.oversized {
-            let detail = format!("at broker {id}, {what}");
-            check.find(&Fault::of(&QUEUE_OVERSIZED), topic, detail, command_of(&QUEUE_OVERSIZED));
-        }
-        for (cause, Usage { bytes, limit, is_almost_full }, command) in [
-            (&QUEUE_MEMORY, health.memory, command_of(&QUEUE_MEMORY)),
-            (
-                &QUEUE_SPACE,
-                health.waiting,
-                ottla.run(&format!("config set --broker {id} {WAITING_BYTES}=SIZE")),
-            ),
-        ] {
-            if is_almost_full {
-                check.find(
-                    &Fault::of(cause),
-                    &format!("broker {id}"),
-                    format!("{} of {} KiB", bytes >> 10, limit >> 10),
-                    command,
-                );
-            }
-        }
-    }
 }
 
 /// Reports a target that takes no records.
