@@ -85,10 +85,6 @@ fn a_broker_refuses_to_join_the_wrong_cluster() {
         output.status.code() == Some(6) && output.stdout.starts_with(b"orders-0: loses the offsets 0 to 4,"),
         "{output:?}"
     );
-    // A broker of 0.5.0 has no such row.
-    deployment.sql("UPDATE ottla.counter SET value = -value WHERE name LIKE 'lends:%'");
-    check_refused(&deployment.run_on_storage(&["cluster", "repair", "--yes"]), 4, "Upgrade or stop it");
-    deployment.sql("UPDATE ottla.counter SET value = -value WHERE name LIKE 'lends:%'");
     let output = deployment.run_on_storage(&["cluster", "repair", "--yes"]);
     assert!(output.status.success(), "{output:?}");
     deployment.check_storage();

@@ -7,9 +7,9 @@ use rustix::process::Signal;
 
 use super::{deployment::Deployment, faults::Trial};
 
-/// Counts the brokers that answer calls from other brokers.
-const CALLABLE_BROKERS: &str =
-    "SELECT count(*) FROM ottla.broker JOIN ottla.counter ON name = 'calls:' || node AND value = life";
+/// Counts the brokers that have the row which the guard against older releases asks for.
+const ADMITTED_BROKERS: &str =
+    "SELECT count(*) FROM ottla.broker JOIN ottla.counter ON name = 'lends:' || node AND value = life";
 
 #[test]
 #[ignore = "needs an older binary: run .ci/long upgrade"]
@@ -53,7 +53,7 @@ fn upgrade(mut deployment: Deployment) -> Trial {
             |it| assert_eq!(it.brokers[at].end(signal), (signal == Signal::TERM).then_some(0)),
             |it| it.brokers[at].binary = (!is_new).then(|| old.clone()),
         );
-        assert_eq!(trial.deployment.sql(CALLABLE_BROKERS).trim(), "3");
+        assert_eq!(trial.deployment.sql(ADMITTED_BROKERS).trim(), "3");
         println!(
             "{signal:?} to broker {}: a stall of {:.2?}, then {new_brokers} new brokers",
             at + 1,

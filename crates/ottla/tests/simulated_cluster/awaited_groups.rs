@@ -10,7 +10,6 @@ use serde_json::{Value, json};
 
 use super::{
     http_admin::get,
-    http_view::join_without_port,
     site::{Member, Site, until},
 };
 
@@ -87,26 +86,5 @@ fn a_reset_protects_its_records_on_every_broker_before_the_next_check() {
         }
         let records = |topic: &str| get(&other, &format!("topics/{topic}"))["records"].as_i64().unwrap();
         assert_eq!(["read", "jobs", "done"].map(records), [8, 8, 0]);
-    });
-}
-
-#[test]
-fn a_cluster_with_an_older_broker_refuses_the_setting() {
-    simulate(1, |_| {
-        let site = Site::new();
-        let [one] = site.start();
-        call(&one, "POST", "topics", &json!({"name": "t"}));
-        let older = join_without_port(&site, &one, false);
-        let requests = [
-            ("POST", "topics", json!({"name": "new", "settings": {GROUPS: "g"}})),
-            ("PATCH", "topics/t", json!({"settings": {GROUPS: "g"}})),
-        ];
-        for (method, path, body) in &requests {
-            let (status, answer) = one.call(method, &format!("/api/v1/{path}"), body);
-            assert!(status == 400 && answer.contains("broker 2 is older"), "{status} {answer}");
-        }
-        drop(older);
-        until(|| one.cluster().view().nodes.len() == 1 && one.shards() == SHARDS);
-        requests.iter().for_each(|(method, path, body)| call(&one, method, path, body));
     });
 }

@@ -3,7 +3,6 @@
 use std::{thread, time::Duration};
 
 use ottla_simulator::simulate;
-use ottla_storage::Node;
 use ottla_storage_cluster::Options;
 use serde_json::json;
 
@@ -75,26 +74,6 @@ fn a_condition_reports_different_cleanup_policies() {
         drop(second);
         let second = site.join(2, &["log.cleanup.policy=delete,compact"], Options::new);
         until(|| [&first, &second].iter().all(|it| cases(it).is_empty()));
-    });
-}
-
-#[test]
-fn nothing_expires_by_default_until_the_last_broker_of_0_2_0_is_replaced() {
-    simulate(1, |_| {
-        let site = Site::new();
-        let old = site.runtime.block_on(async {
-            let host = site.cluster.host();
-            host.set_answers_calls(false);
-            host.open(Options::new(Node { id: 2, ..Node::default() })).await.unwrap()
-        });
-        let new = site.join(1, &[], Options::new);
-        create(&new, json!({}));
-        assert_eq!(hours(&site, &new), None);
-        drop(old);
-        until(|| new.cluster().view().nodes.len() == 1);
-        assert_eq!(hours(&site, &new), None);
-        let _upgraded = site.join(2, &[MONTH], Options::new);
-        assert_eq!(hours(&site, &new), Some(720));
     });
 }
 

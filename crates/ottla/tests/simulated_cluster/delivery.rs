@@ -212,39 +212,6 @@ fn a_queue_is_neither_reset_nor_deleted_while_a_leader_does_not_tell_its_held_jo
     });
 }
 
-#[test]
-fn a_pause_is_refused_while_a_broker_would_ignore_it() {
-    simulate(1, |_| {
-        let site = Site::new();
-        let members: [Member; 2] = site.start();
-        create(&members[0], "t", 1, json!({}));
-        let topics = vec![AlterShareGroupOffsetsRequestTopic {
-            topic_name: "t".into(),
-            partitions: vec![Default::default()],
-            ..Default::default()
-        }];
-        let begin = AlterShareGroupOffsetsRequest { group_id: "q".into(), topics, ..Default::default() };
-        let [own, other] = [true, false].map(|is_own| {
-            members.iter().find(|it| it.kafka.broker().ownership().coordinates("q") == is_own).unwrap()
-        });
-        until(|| own.kafka.client().call(0, &begin).error_code == ErrorCode::NONE);
-        let act = |action: &str| own.call("POST", &format!("/api/v1/groups/q/{action}"), &json!({}));
-        assert_eq!(act("pause").0, 200);
-
-        // Like release 0.4, the other broker no longer knows the path.
-        let mut calls = other.cluster().serve(PeerService::Http);
-        site.runtime.spawn(async move {
-            while let Some(call) = calls.recv().await {
-                let _ = call.answer.send(404_u16.to_be_bytes().to_vec().into());
-            }
-        });
-        assert_eq!(act("resume").0, 200);
-        let (status, answer) = act("pause");
-        assert!(status == 409 && answer.contains("is too old to pause a queue"), "{answer}");
-        assert!(!own.kafka.broker().live_settings().queue_settings("q").is_paused);
-    });
-}
-
 /// Creates the topic `name`, and lets a group of that name reject its jobs.
 fn reject_jobs(members: &[Member], name: &str) {
     create(&members[0], name, 1, json!({}));

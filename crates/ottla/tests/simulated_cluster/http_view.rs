@@ -67,7 +67,7 @@ fn a_broker_without_a_port_for_http_reports_and_makes_changes() {
     simulate(1, |_| {
         let site = Site::new();
         let [one] = site.start();
-        let other = join_without_port(&site, &one, true);
+        let other = join_without_port(&site, &one);
         let group = fill(&one, &other);
         let offsets = format!("groups/{group}/offsets");
         for (to, lag) in [(json!("latest"), 0), (json!({"time": 1}), 8)] {
@@ -137,32 +137,13 @@ fn a_silent_broker_is_named_in_time_and_no_sum_lacks_it() {
         let [one, other] = site.start();
         let group = fill(&one, &other.kafka);
         other.host.set_loses_calls(true);
-        check_gaps(&one, &group, "does not answer", 503);
+        check_gaps(&one, &group);
 
         let cursor = search(&one, "records?limit=3").1["cursor"].take();
         other.host.set_loses_calls(false);
         until(|| search(&one, "records").0.len() == 8);
         assert_eq!(search(&one, &format!("records?cursor={}", cursor.as_str().unwrap())).0.len(), 5);
         assert_eq!(pick(&get(&one, "topics/a"), "records lag missing"), json!([8, 8, null]));
-    });
-}
-
-#[test]
-fn an_older_broker_is_named_and_keeps_its_requests() {
-    simulate(1, |_| {
-        let site = Site::new();
-        let [one] = site.start();
-        let older = join_without_port(&site, &one, false);
-        create(&one, PARTITIONS);
-        change(&one, "POST", "topics/a/records", &json!({"records": vec![json!({"value": "x"}); 4]}));
-        check_gaps(&one, &name_at(&older), "older version", 421);
-
-        let records = Vec::from_iter((0..PARTITIONS).map(|it| json!({"value": "x", "partition": it})));
-        let (status, text) = one.call("POST", "/api/v1/topics/a/records", &json!({"records": records}));
-        let answer: Value = text.parse().unwrap();
-        assert!(status == 421 && text.contains("only 4 of the 8 records have an offset"), "{status} {text}");
-        let written = answer["offsets"].as_array().unwrap().iter().filter(|it| it["offset"] == 1);
-        assert_eq!(written.count(), 4, "{text}");
     });
 }
 
@@ -177,7 +158,7 @@ fn appends_wait_for_the_next_leader_and_are_stored_once() {
         thread::scope(|scope| {
             let scaling = scope.spawn(|| {
                 for _ in 0..3 {
-                    drop(join_without_port(&site, &one, true));
+                    drop(join_without_port(&site, &one));
                     until(|| one.shards() == SHARDS);
                 }
             });
@@ -214,7 +195,7 @@ fn a_search_follows_its_partitions_to_their_next_leader() {
         until(|| one.shards() == SHARDS);
         check(1);
         until(|| get(&one, "history")["broker_left"].is_i64());
-        let _next = join_without_port(&site, &one, true);
+        let _next = join_without_port(&site, &one);
         check(2);
     });
 }
@@ -240,12 +221,12 @@ fn a_search_does_not_wait_for_each_partition_in_turn() {
 }
 
 /// Broker 2 coordinates the group, and gives no answers. This broker has four records.
-fn check_gaps(one: &Member, group: &str, reason: &str, refusal: u16) {
+fn check_gaps(one: &Member, group: &str) {
     let timed = |method: &str, path: &str, body: Value| {
         let clock = SystemClock::new();
         let answer = one.call(method, &format!("/api/v1/{path}"), &body);
         assert!(
-            clock.monotonic() < Duration::from_millis(2300) && answer.1.contains(reason),
+            clock.monotonic() < Duration::from_millis(2300) && answer.1.contains("does not answer"),
             "{path}: {answer:?}"
         );
         answer.0
@@ -270,9 +251,9 @@ fn check_gaps(one: &Member, group: &str, reason: &str, refusal: u16) {
         ("DELETE", "topics/a/records"),
         ("GET", "topics/a/records?format=csv"),
     ] {
-        assert_eq!(timed(method, path, Value::Null), refusal, "{method} {path}");
+        assert_eq!(timed(method, path, Value::Null), 503, "{method} {path}");
     }
-    assert_eq!(timed("POST", &own, json!({"topic": "a", "to": "latest"})), refusal);
+    assert_eq!(timed("POST", &own, json!({"topic": "a", "to": "latest"})), 503);
     let topic = get(one, "topics/a");
     assert_eq!(pick(&topic, "records bytes bytes_in_rate"), json!([null, null, null]));
     assert_eq!([&topic["led"]["records"], &topic["missing"][0]["broker"]], [4, 2]);
@@ -281,10 +262,9 @@ fn check_gaps(one: &Member, group: &str, reason: &str, refusal: u16) {
     assert_eq!(search(one, "records").0.len(), 4);
 }
 
-pub fn join_without_port(site: &Site, first: &Member, answers_calls: bool) -> TestBroker {
+fn join_without_port(site: &Site, first: &Member) -> TestBroker {
     let storage = site.runtime.block_on(async {
         let host = site.cluster.host();
-        host.set_answers_calls(answers_calls);
         host.open(Options::new(Node { id: 2, ..Node::default() })).await.unwrap()
     });
     let settings = &["node.id=2", "cluster.bucket=s3://events/test", "http.listen=off"];

@@ -41,9 +41,9 @@ impl Site {
         self.join_with(id, Setup { settings, ..Setup::default() }, options)
     }
 
-    /// Starts a broker that the others take for one of an older release.
+    /// Starts a broker that the others take for one of release 0.6.
     pub fn join_older(&self, id: i32) -> Member {
-        self.join_on(id, Setup::default(), Options::new, |host| host.set_answers_calls(false))
+        self.join_on(id, Setup::default(), Options::new, SimHost::imitate_release_0_6)
     }
 
     pub fn join_with(&self, id: i32, setup: Setup<'_>, options: impl FnOnce(Node) -> Options) -> Member {

@@ -3,7 +3,7 @@
 use std::{collections::HashMap, time::Duration};
 
 use ottla_records::LogId;
-use ottla_storage::{Following, Shard};
+use ottla_storage::Following;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{Ownership, Topic};
@@ -25,22 +25,11 @@ impl Followed {
         patience: Duration,
     ) -> Vec<usize> {
         let cluster = ownership.peers();
-        // A broker of version 0.2.0 answers no calls.
-        let has_older_leader = |log| {
-            let view = ownership.view();
-            let shard = Shard::of_log(log);
-            !view.is_outdated
-                && view
-                    .leader(shard)
-                    .node
-                    .is_some_and(|it| view.node(it).is_some() && !cluster.answers_calls(it))
-        };
         let deadline = Instant::now() + patience;
         let mut pause = Duration::ZERO;
         loop {
             let lacking = self.lacking(ownership, topic, partitions);
-            let logs = lacking.iter().map(|it| topic.partitions[*it].id());
-            let logs = Vec::from_iter(logs.filter(|log| !has_older_leader(*log)));
+            let logs = Vec::from_iter(lacking.iter().map(|it| topic.partitions[*it].id()));
             if logs.is_empty() || Instant::now() + pause >= deadline {
                 return lacking;
             }

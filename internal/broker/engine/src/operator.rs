@@ -249,13 +249,8 @@ impl Operator {
         if !self.serves_mqtt() {
             return Err(mqtt_is_off());
         }
-        let older = self.env.ownership.older_brokers(&self.env.ownership.view()).first().copied();
-        Err(OperatorError::Unavailable(match (self.env.ownership.mqtt_node(), older) {
-            (Some(node), _) if node != self.env.settings().node_id => format!("broker {node} serves MQTT"),
-            // A broker that is no member knows of nobody who answers calls.
-            (_, Some(node)) if self.env.ownership.peers().answers_calls(self.env.settings().node_id) => {
-                format!("MQTT needs an upgrade of broker {node}")
-            }
+        Err(OperatorError::Unavailable(match self.env.ownership.mqtt_node() {
+            Some(node) if node != self.env.settings().node_id => format!("broker {node} serves MQTT"),
             _ => NOT_RUNNING.into(),
         }))
     }

@@ -9,9 +9,9 @@ use ottla_coordinator::share::{Cause, Counts, History, Page, Run, State, Window}
 use ottla_records::{BatchBuilder, NewRecord, Offset, RecordBatch, TimestampMs};
 use ottla_storage::{Clock, Random, ShareKey, ShareRow, gaps::Gaps};
 
-/// The format of release 0.3. New rows and the rows of schedules have it, since they need no more.
+const FORMAT: u8 = 3;
+/// A format without counts and pages, which is only read. The next write of such a row migrates it.
 const OLD_FORMAT: u8 = 2;
-const FORMAT: u8 = ShareRow::FORMAT_3;
 const AVAILABLE: i64 = 0;
 const WAITING: i64 = 1;
 const REJECTED: i64 = 2;
@@ -29,8 +29,6 @@ pub struct Origin {
     pub(crate) partitions: u32,
     /// When a leader first used the row. `NONE` until then.
     pub(crate) time: TimestampMs,
-    /// Whether the row has format 2, which has no counts and no pages.
-    pub(crate) is_old_format: bool,
     /// The random id of the route that has the row's pages, or 0 if it has none.
     pub(crate) pages_id: i64,
     pub(crate) next_page: u32,
@@ -54,14 +52,7 @@ pub(crate) fn new_version(random: &dyn Random) -> i64 {
 pub fn start_at(key: ShareKey, start: Offset, partitions: usize, random: &dyn Random) -> ShareRow {
     let partitions = partitions as u32;
     let time = TimestampMs::NONE;
-    let origin = Origin {
-        partitions,
-        time,
-        is_old_format: true,
-        pages_id: 0,
-        next_page: 0,
-        deleted_at: TimestampMs(0),
-    };
+    let origin = Origin { partitions, time, pages_id: 0, next_page: 0, deleted_at: TimestampMs(0) };
     let history = History { accepted_end: start.0, ..History::default() };
     let state = Head { origin, history, written_at: TimestampMs(0) }.encode().into();
     ShareRow { key, version: new_version(random), start, finished: 0, log: (Offset(-1), Offset(-1)), state }
@@ -73,7 +64,7 @@ pub fn origin_of(row: &ShareRow) -> Option<Origin> {
 
 /// The counts of a row, with the deletions that no leader has noted yet. `None` if the row is unreadable, or was used in format 2.
 pub fn counts_of(row: &ShareRow, log_start: Offset, gaps: &Gaps) -> Option<Counts> {
-    origin_of(row).filter(|it| !it.is_old_format || it.time == TimestampMs::NONE)?;
+    origin_of(row).filter(|it| !has_old_format(&row.state) || it.time == TimestampMs::NONE)?;
     let mut window = decode_at(row, TimestampMs(0), Duration::ZERO)?;
     delete_before(&mut window, log_start, gaps);
     let mut counts = window.counts();
@@ -97,7 +88,7 @@ pub fn encode(window: &Window, origin: Origin, clock: &dyn Clock) -> Vec<u8> {
     let mut bytes = Head { origin, history: window.history(), written_at: clock.wall() }.encode();
     let now = clock.monotonic();
     for (offsets, run) in window.runs() {
-        put_run(&mut bytes, offsets.start, &run, origin.is_old_format, now);
+        put_run(&mut bytes, offsets.start, &run, now);
     }
     bytes
 }
@@ -113,7 +104,7 @@ pub(crate) fn encode_page(mut start: i64, runs: &[Run], clock: &dyn Clock) -> By
     let now = clock.monotonic();
     bytes.put_i64(clock.wall().0);
     for run in runs {
-        put_run(&mut bytes, start, run, false, now);
+        put_run(&mut bytes, start, run, now);
         start = run.end;
     }
     let record = NewRecord { value: Some(&bytes), ..NewRecord::default() };
@@ -129,30 +120,32 @@ pub(crate) fn decode_page(start: i64, batch: Bytes, clock: &dyn Clock) -> Option
 
 fn decode_at(row: &ShareRow, wall: TimestampMs, now: Duration) -> Option<Window> {
     let mut bytes = &row.state[..];
-    let Head { origin, history, written_at } = Head::decode(&mut bytes)?;
-    let runs = get_runs(bytes, row.start.0, origin.is_old_format, wall.0.saturating_sub(written_at.0), now)?;
+    let Head { history, written_at, .. } = Head::decode(&mut bytes)?;
+    let age_ms = wall.0.saturating_sub(written_at.0);
+    let runs = get_runs(bytes, row.start.0, has_old_format(&row.state), age_ms, now)?;
     Window::new(row.start.0, history, runs)
+}
+
+fn has_old_format(state: &[u8]) -> bool {
+    state.starts_with(&[OLD_FORMAT])
 }
 
 impl Head {
     fn encode(&self) -> Vec<u8> {
         let Self { origin, history, written_at } = self;
         let mut bytes = Vec::with_capacity(64);
-        bytes.put_u8(if origin.is_old_format { OLD_FORMAT } else { FORMAT });
+        bytes.put_u8(FORMAT);
         bytes.put_u32(origin.partitions);
         for number in [origin.time.0, history.accepted_end, written_at.0] {
             bytes.put_i64(number);
         }
-        if !origin.is_old_format {
-            let Counts { accepted, retried, dead, dropped, deleted } = history.counts;
-            for count in [accepted, retried, dead, dropped, deleted] {
-                put_number(&mut bytes, count.try_into().unwrap_or(i64::MAX));
-            }
-            for number in
-                [history.failures, origin.pages_id, origin.next_page.into(), origin.deleted_at.0.max(0)]
-            {
-                put_number(&mut bytes, number);
-            }
+        let Counts { accepted, retried, dead, dropped, deleted } = history.counts;
+        for count in [accepted, retried, dead, dropped, deleted] {
+            put_number(&mut bytes, count.try_into().unwrap_or(i64::MAX));
+        }
+        for number in [history.failures, origin.pages_id, origin.next_page.into(), origin.deleted_at.0.max(0)]
+        {
+            put_number(&mut bytes, number);
         }
         bytes
     }
@@ -175,25 +168,23 @@ impl Head {
         let counts = Counts { accepted, retried, dead, dropped, deleted };
         let next_page = next_page.try_into().ok()?;
         let deleted_at = TimestampMs(deleted_at);
-        let origin = Origin { partitions, time, is_old_format, pages_id, next_page, deleted_at };
+        let origin = Origin { partitions, time, pages_id, next_page, deleted_at };
         Some(Self { origin, history: History { counts, accepted_end, failures }, written_at })
     }
 }
 
-fn put_run(bytes: &mut Vec<u8>, start: i64, run: &Run, is_old_format: bool, now: Duration) {
+fn put_run(bytes: &mut Vec<u8>, start: i64, run: &Run, now: Duration) {
     let (kind, due) = match run.state {
         State::Available | State::Held(..) => (AVAILABLE, None),
-        State::Delayed(due) if !is_old_format => (DELAYED, Some(due)),
-        State::Waiting(due) | State::Delayed(due) => (WAITING, Some(due)),
+        State::Delayed(due) => (DELAYED, Some(due)),
+        State::Waiting(due) => (WAITING, Some(due)),
         State::Dead(Cause::Rejected) => (REJECTED, None),
         State::Dead(Cause::Exhausted) => (EXHAUSTED, None),
         State::Finished => (FINISHED, None),
         State::Paged(page) => (PAGED, Some(page.due)),
     };
-    let mut count = i64::from(run.deliveries.saturating_sub(matches!(run.state, State::Held(..)).into()));
-    if !is_old_format {
-        count = count * 2 + i64::from(run.is_unanswered);
-    }
+    let deliveries = run.deliveries.saturating_sub(matches!(run.state, State::Held(..)).into());
+    let count = i64::from(deliveries) * 2 + i64::from(run.is_unanswered);
     put_number(bytes, run.end - start);
     put_number(bytes, (count << KIND_BITS) | kind);
     if let Some(due) = due {
@@ -235,7 +226,7 @@ fn get_runs(
             }),
             _ => return None,
         };
-        // Release 0.3 counts the gaps of a finished run here.
+        // The old format may count the gaps of a finished run here.
         let count = if state == State::Finished { 0 } else { both >> KIND_BITS };
         let (deliveries, is_unanswered) =
             if is_old_format { (count, false) } else { (count / 2, count % 2 == 1) };
@@ -265,7 +256,7 @@ mod tests {
 
     use super::*;
 
-    /// A row of release 0.3 with each kind of run, written at the time 4096. Its last run has three gaps.
+    /// A row of the old format with each kind of run, written at the time 4096. Its last run has three gaps.
     const FORMAT_2: &[u8] = b"\x02\0\0\0\x03\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\x14\0\0\0\0\0\0\x10\0\
         \x02\x08\x01\x11\xe8\x07\x01\x0a\x01\x2b\x05\x1c";
 
@@ -280,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_of_format_2_opens_and_can_keep_its_format() {
+    fn a_row_of_format_2_opens_and_is_written_in_format_3() {
         let row = row(FORMAT_2);
         let clock = ManualClock::at(4096);
         let runs = vec![
@@ -293,8 +284,10 @@ mod tests {
         let window = Window::new(10, History { accepted_end: 20, ..History::default() }, runs).unwrap();
         assert_eq!(decode(&row, &clock).as_ref(), Some(&window));
         assert_eq!(counts_of(&row, Offset(0), &Gaps::NONE), None);
-        let without_gaps = [&FORMAT_2[..FORMAT_2.len() - 1], &[4]].concat();
-        assert_eq!(encode(&window, origin_of(&row).unwrap(), &clock), without_gaps);
+        let written = ShareRow { state: encode(&window, origin_of(&row).unwrap(), &clock).into(), ..row };
+        assert_eq!((written.state[0], decode(&written, &clock)), (3, Some(window)));
+        let new = start_at(written.key, Offset(10), 1, &SeededRandom::new(1));
+        assert_eq!((new.state[0], counts_of(&new, Offset(0), &Gaps::NONE)), (3, Some(Counts::default())));
     }
 
     #[test]
@@ -310,7 +303,7 @@ mod tests {
         assert_eq!(decode_page(10, encode_page(10, &runs, &clock), &earlier).as_ref(), Some(&runs));
         let counts = Counts { accepted: 1 << 40, retried: 2, dead: 3, dropped: 4, deleted: 5 };
         let window = Window::new(10, History { counts, accepted_end: 20, failures: 6 }, runs).unwrap();
-        let origin = Origin { is_old_format: false, ..origin_of(&row(FORMAT_2)).unwrap() };
+        let origin = origin_of(&row(FORMAT_2)).unwrap();
         let row = row(&encode(&window, origin, &clock));
         assert_eq!(decode(&row, &earlier), Some(window));
         assert_eq!(counts_of(&row, Offset(500), &Gaps::NONE), Some(Counts { deleted: 307, ..counts }));

@@ -24,23 +24,16 @@ pub type Configurations = BTreeMap<i32, StoredSettings>;
 const ZONES: [&str; 4] =
     ["cluster.zone.client.ids", "cluster.zone.networks", "cluster.zone.reads", "cluster.zone.replicas"];
 const CLEANUP_POLICY: &str = "log.cleanup.policy";
-/// The only name in the configuration of a broker of version 0.2.0, which stores none itself.
+/// The only name in a placeholder that releases up to 0.6.0 stored for a broker without a configuration.
 const UNKNOWN: &str = "unknown";
-/// Such a broker may keep all records. These names yield to the live settings.
-const UNLIMITED: [(&str, &str); 2] = [("log.retention.bytes", "-1"), ("log.retention.hours", "-1")];
 
 /// The configurations among all stored settings.
 pub fn configurations(all: BTreeMap<SettingsOwner, StoredSettings>) -> Configurations {
-    let of_broker = |(owner, stored)| match owner {
-        SettingsOwner::Configuration(node) => Some((node, stored)),
+    let of_broker = |(owner, stored): (_, StoredSettings)| match owner {
+        SettingsOwner::Configuration(node) if !stored.contains_key(UNKNOWN) => Some((node, stored)),
         _ => None,
     };
     all.into_iter().filter_map(of_broker).collect()
-}
-
-/// The stored configuration of a broker that does not tell its own.
-pub fn unknown_configuration() -> StoredSettings {
-    [(UNKNOWN.into(), "true".into())].into()
 }
 
 /// Lists the brokers' cleanup policies, if they differ.
@@ -64,23 +57,15 @@ impl BrokerSettings {
 
     /// Replaces the configured values that yield to those of other brokers. Returns a sentence for each.
     pub fn agree_with(&mut self, brokers: &Configurations) -> Vec<String> {
-        let unlimited = StoredSettings::from(UNLIMITED.map(|(name, text)| (name.into(), text.into())));
         let mut reasons = BTreeMap::new();
         for (node, stored) in brokers {
-            let is_unknown = stored.contains_key(UNKNOWN);
-            let stored = if is_unknown { &unlimited } else { stored };
             for names in SETTINGS {
                 if let Some((name, text)) = names.iter().find_map(|name| stored.get_key_value(*name))
                     && let Some(longer) = self.longer(names, name, text)
                 {
                     self.replace(names, name, &longer);
-                    let fact = if is_unknown {
-                        "is older, and does not tell its retention".into()
-                    } else {
-                        format!("has {name}={text}")
-                    };
                     let reason = format!(
-                        "broker {node} {fact}, so this broker uses {name}={longer} and keeps more data than its configuration says"
+                        "broker {node} has {name}={text}, so this broker uses {name}={longer} and keeps more data than its configuration says"
                     );
                     reasons.insert(names[0], reason);
                 }
@@ -141,6 +126,15 @@ mod tests {
         let pairs = given.split(' ').filter_map(|pair| pair.split_once('='));
         pairs.for_each(|(name, text)| settings.apply(name, text).unwrap());
         settings
+    }
+
+    #[test]
+    fn a_stored_placeholder_is_no_configuration() {
+        let own = with("").to_share();
+        let placeholder = StoredSettings::from([(UNKNOWN.into(), "true".into())]);
+        let all =
+            [(SettingsOwner::Configuration(1), placeholder), (SettingsOwner::Configuration(2), own.clone())];
+        assert_eq!(configurations(all.into()), Configurations::from([(2, own)]));
     }
 
     #[test]

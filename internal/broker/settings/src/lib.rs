@@ -48,7 +48,7 @@ mod value;
 pub mod variables;
 mod zone_networks;
 
-pub use agreed::{Configurations, configurations, different_cleanup_policies, unknown_configuration};
+pub use agreed::{Configurations, configurations, different_cleanup_policies};
 pub use broker::{BrokerSettings, Brokers, Durability, QuotaWindows, Reduced};
 pub use bucket::BucketSettings;
 pub use change::{ENTRY_BYTES, SettingChange, SettingChanges, letter_group, schedule_target};

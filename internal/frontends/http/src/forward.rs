@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use hyper::StatusCode;
 use ottla_storage::Shard;
 use serde::de::DeserializeOwned;
 
@@ -23,7 +22,7 @@ pub(crate) const WORK_PATIENCE: Duration = Duration::from_secs(30);
 
 /// The broker that serves a shard, if the request can be passed to it.
 pub(crate) fn owner(request: &Request, shard: Shard) -> Option<i32> {
-    Peers::of(request.broker()).callable_leader(shard).filter(|_| request.scope == Scope::Cluster)
+    Peers::of(request.broker()).other_leader(shard).filter(|_| request.scope == Scope::Cluster)
 }
 
 /// Passes on a request that may take long. A broker that hangs does not get it, so the client soon learns that nothing has changed.
@@ -56,24 +55,6 @@ pub(crate) fn parts_of<T: DeserializeOwned>(
     let scope = Scope::Part { brokers: nodes.len() + 1 };
     let nodes = nodes.iter().filter(|_| request.scope == Scope::Cluster);
     ask_each(request.broker(), &mut nodes.map(|node| (*node, Passed::question(request, scope))), patience)
-}
-
-/// Another broker that does not know a GET of this path, because its release is older. One that does not answer is not counted.
-pub(crate) async fn broker_without(request: &Request, path: &str) -> Option<i32> {
-    let nodes = other_nodes(request.broker());
-    let passed = Passed::of(request, Scope::Part { brokers: nodes.len() + 1 });
-    let method = "GET".into();
-    let path = path.into();
-    let query = String::new();
-    let body = Vec::new();
-    let question = Question::Request(Passed { method, path, query, body, ..passed });
-    let calls = nodes.into_iter().map(|node| (node, ask(request.broker(), node, &question, PATIENCE)));
-    for (node, call) in Vec::from_iter(calls) {
-        if call.await.is_ok_and(|(status, _)| status == StatusCode::NOT_FOUND) {
-            return Some(node);
-        }
-    }
-    None
 }
 
 pub(crate) async fn pass(request: &Request, node: i32, patience: Duration) -> Answer {

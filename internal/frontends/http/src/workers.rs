@@ -2,7 +2,6 @@
 
 use std::{rc::Rc, time::Duration};
 
-use hyper::StatusCode;
 use ottla_engine::{
     Broker, BrokerHandle,
     workers::{LeaderAnswer, LeaderCall, WorkError, Workers},
@@ -42,12 +41,6 @@ fn ask_leader(
     let asking = ask(broker, node, &Question::Jobs(call), patience);
     Box::pin(async move {
         let answer = asking.await.and_then(|(status, body)| {
-            // Version 0.3 cannot parse the question.
-            if status == StatusCode::BAD_REQUEST {
-                return Err(Error::unavailable(format!(
-                    "broker {node} leads a partition of the queue, and needs an upgrade for HTTP workers"
-                )));
-            }
             check_status(node, status, &body)?;
             serde_json::from_slice(&body).map_err(Error::unavailable)
         });

@@ -76,8 +76,9 @@ impl Context {
     pub(crate) fn stand_ins(&self, view: &ClusterView, brokers: &[Reachable]) -> Vec<i32> {
         let named = self.session.named_zone.borrow();
         let Some(named) = named.as_deref() else { return Vec::new() };
-        // A broker of 0.2.0 would name other leaders, so the client would change back and forth.
-        if self.broker().ownership().older_brokers(view).iter().any(|node| *node != self.identity.node_id) {
+        // A broker that is no member cannot pass anything on.
+        let cluster = self.broker().ownership().peers();
+        if view.nodes.iter().any(|node| node.id != self.identity.node_id && !cluster.is_member(node.id)) {
             return Vec::new();
         }
         let zones = brokers.iter().filter_map(|broker| broker.rack.as_deref());

@@ -10,7 +10,7 @@ use ottla_records::{LeaderEpoch, ProducerId, TimestampMs};
 const EPOCH_ZERO_MS: i64 = 1_767_225_600_000;
 /// A clock that is far ahead must leave epochs for later.
 const EPOCH_MAX: i64 = (i32::MAX - (1 << 26)) as i64;
-/// Versions up to 0.2.0 counted epochs from 0, and never got this far.
+/// Old data has epochs that were counted from 0, and never got this far.
 const FROM_CLOCK_MIN: i32 = 1 << 24;
 /// With this rate, ids fit into the numbers of JSON for two centuries.
 const PRODUCER_IDS_PER_MS: i64 = 1024;
@@ -31,7 +31,7 @@ pub fn lowest_epoch(now: TimestampMs) -> i32 {
     (now.0.saturating_sub(EPOCH_ZERO_MS) / 1000).clamp(0, EPOCH_MAX) as i32
 }
 
-/// Whether a leader epoch was taken from the clock. If so, a version after 0.2.0 has begun it.
+/// Whether a leader epoch was taken from the clock. Old data has counted ones.
 pub fn is_from_clock(epoch: LeaderEpoch) -> bool {
     epoch.0 >= FROM_CLOCK_MIN
 }
@@ -51,7 +51,7 @@ pub fn taken_schema_id(used: i32, now: TimestampMs) -> i32 {
     if seconds == 0 {
         return used;
     }
-    // The restores of release 0.5 have continued from the seconds.
+    // Older restores have continued from the seconds.
     let lowest = used.max(seconds);
     next_in_cycle(
         lowest,

@@ -274,17 +274,12 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
     /// The calls to a service of this broker, until the storage closes. Without a receiver, they are refused.
     fn serve(&self, service: PeerService) -> mpsc::Receiver<PeerCall>;
 
-    /// Whether a broker is a member, and its release knows calls. Version 0.2.0 does not.
-    fn answers_calls(&self, node: i32) -> bool;
+    /// Whether a broker is a member. It is `false` for all while this broker is no member.
+    fn is_member(&self, node: i32) -> bool;
 
     /// Whether a broker is a member, and its release can stand in for all leaders for a client without a zone. Release 0.6 cannot.
     fn stands_in_without_zone(&self, _node: i32) -> bool {
         false
-    }
-
-    /// Whether this broker is a member, and all members are newer than release 0.3.
-    fn are_all_upgraded(&self) -> bool {
-        true
     }
 
     /// Asks the leader of a log to delete its records before an offset, or all. Returns the new log start. An offset
@@ -320,7 +315,7 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
     /// Whether this broker has an offer that the cluster could accept.
     fn offers_together(&self, node: i32) -> bool;
 
-    /// The broker whose offer is accepted. The shards may still be moving to it. `None` while a broker has version 0.2.0.
+    /// The broker whose offer is accepted. The shards may still be moving to it.
     fn owner_of_together(&self) -> Option<i32>;
 
     /// Sets how long an object stays after the last row has stopped naming it.

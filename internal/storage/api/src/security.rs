@@ -104,7 +104,7 @@ pub enum SecurityChange {
     },
 }
 
-/// Tells whether the clients of this data must authenticate. Versions up to 0.3.0 stored no mark.
+/// Tells whether the clients of this data must authenticate. Old data has no mark.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub enum AccessMark {
     /// The data has users, but its operator does not rely on them.

@@ -24,8 +24,8 @@ pub enum SettingsOwner {
 /// Settings by name, with the values as given.
 pub type StoredSettings = BTreeMap<String, String>;
 
-/// The start of the group ids under which the broker stores its notes. Releases 0.4 and 0.5 take such an id for the owner of an unused
-/// route, and so do not warn of unknown settings. No topic is named `#`.
+/// The start of the group ids under which the broker stores its notes. It looks like the owner of a route, but no
+/// topic is named `#`.
 const NOTE_PREFIX: &str = "__route_owner false # ";
 /// The setting that has the text of a note.
 pub const NOTE_SETTING: &str = "text";

@@ -69,9 +69,6 @@ pub enum CreateTopicError {
     /// A live topic with this name exists.
     #[error("topic {0} already exists")]
     Exists(String),
-    /// This broker of the cluster would write to an ordered topic without view batches.
-    #[error("broker {0} runs an older Ottla, which has no ordered topics: upgrade all brokers first")]
-    OlderBroker(i32),
     #[error(transparent)]
     Store(#[from] StateStoreError),
 }

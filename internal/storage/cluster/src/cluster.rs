@@ -165,16 +165,12 @@ impl Cluster for Parts {
         self.member.peers.serve(service)
     }
 
-    fn are_all_upgraded(&self) -> bool {
-        self.member.peers.are_all_upgraded()
-    }
-
     fn stands_in_without_zone(&self, node: i32) -> bool {
         self.member.peers.is_member_with(node, |row| row.stands_in_without_zone)
     }
 
-    fn answers_calls(&self, node: i32) -> bool {
-        self.member.peers.answers_calls(node)
+    fn is_member(&self, node: i32) -> bool {
+        self.member.peers.is_member(node)
     }
 
     fn delete_records_at_leader(

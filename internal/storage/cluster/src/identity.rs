@@ -43,7 +43,7 @@ pub(crate) async fn confirm_with(meta: &dyn Meta, given: &str) -> Result<(), Los
     if given == code(meta).await? { confirm(meta).await } else { Ok(()) }
 }
 
-/// Gives the tables of a release up to 0.5.0 their first identity. The first broker decides, because later ones see its traces.
+/// Migrates older tables: gives them their first identity. The first broker decides, because later ones see its traces.
 pub(crate) async fn add(meta: &dyn Meta, is_original: bool) -> Result<(), Lost> {
     let identity = if is_original { meta.identity().await? } else { UNKNOWN.into() };
     meta.add_fact(Fact::Identity, &identity).await

@@ -26,7 +26,7 @@ pub(crate) const INTERVAL: Duration = Duration::from_secs(2);
 /// How often a broker reads the mark while it waits for a change.
 pub(crate) const WATCH_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The mark as it was read. Brokers up to 0.2.0 write none.
+/// The mark as it was read. An old bucket may have none.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(crate) struct Mark(Option<Revision>);
 

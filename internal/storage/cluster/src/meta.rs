@@ -152,10 +152,6 @@ pub struct BrokerRow {
     pub condition: Condition,
     /// Whether it has a connection to the database. If it has none, its incarnation is over.
     pub is_connected: bool,
-    /// Whether its release knows calls between brokers.
-    pub answers_calls: bool,
-    /// Whether its release knows version 3 of the tables.
-    pub is_upgraded: bool,
     /// Whether its release can stand in for all leaders for a client without a zone.
     pub stands_in_without_zone: bool,
     /// The shards that it offers to own together.
@@ -197,7 +193,7 @@ pub struct ObjectRow {
     pub shards: ShardSet,
     /// The length of its directory, which follows the batches.
     pub directory_len: u32,
-    /// A copy of the directory. Versions up to 0.3.0 left out long ones of fresh objects.
+    /// A copy of the directory. Old rows of fresh objects lack a long one.
     pub directory: Option<Bytes>,
     /// The batches, if the object is not in the bucket. [`Meta::objects`] returns them empty.
     pub body: Option<Bytes>,
@@ -552,9 +548,6 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
     /// Replaces the texts of those of these shards that the incarnation owns. While a text has `origin=KEY@`,
     /// [`dead_objects`](Self::dead_objects) leaves that object out.
     async fn store_findings(&self, texts: Vec<(Shard, String)>) -> Result<(), Lost>;
-
-    /// The connected brokers whose release cannot lend shards to a repair.
-    async fn brokers_without_lending(&self) -> Result<Vec<i32>, Lost>;
 
     /// Adds fresh objects, if any, and counts the call. This is the acknowledgement of their batches. Returns the version of topics.
     async fn commit(&self, objects: &[ObjectRow]) -> Result<u64, Lost>;

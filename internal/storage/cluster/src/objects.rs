@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_storage::Random;
 pub use ottla_storage::{ObjectError, Objects, Revision};
 
-/// The token of a cluster that keeps its objects in its database. No bucket has it, so brokers of 0.2.0 refuse such a cluster.
+/// The token of a cluster that keeps its objects in its database. No bucket has it.
 pub(crate) const NO_BUCKET_TOKEN: &str = "none";
 
 /// The common beginning of the keys of all objects with records.

@@ -37,7 +37,7 @@ pub struct Watermark {
 }
 
 impl Watermark {
-    /// `None` if the file is missing or damaged. Nothing is known to be durable then, as in the data of version 0.3.0.
+    /// `None` if the file is missing or damaged. Nothing is known to be durable then, as in old data.
     pub fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<u64>> {
         let mut bytes = [0; LEN];
         match disk.open(path, Access::Read, FileKind::Cached).and_then(|file| file.read_at(&mut bytes, 0)) {

@@ -33,7 +33,7 @@ pub(crate) struct HostState {
     is_dead: bool,
     pub(crate) is_frozen: bool,
     is_busy: bool,
-    pub(crate) lacks_calls: bool,
+    pub(crate) is_of_0_6: bool,
     pub(crate) loses_calls: bool,
     pub(crate) lacks_database: bool,
     pub(crate) loses_answers: bool,
@@ -143,9 +143,9 @@ impl SimHost {
         frozen.into_iter().for_each(Waker::wake);
     }
 
-    /// With `false`, later incarnations look like those of version 0.2.0 to the other brokers.
-    pub fn set_answers_calls(&self, answers: bool) {
-        self.state.lock().lacks_calls = !answers;
+    /// Makes later incarnations look like those of release 0.6 to the other brokers.
+    pub fn imitate_release_0_6(&self) {
+        self.state.lock().is_of_0_6 = true;
     }
 
     /// Loses the calls and answers that other brokers send to this one.

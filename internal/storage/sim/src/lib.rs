@@ -134,7 +134,7 @@ impl SimCluster {
         dump
     }
 
-    /// Removes the facts that releases up to 0.5.0 do not store.
+    /// Removes the facts that old tables lack.
     pub fn drop_identity(&self) {
         self.tables.lock().facts.clear();
     }
@@ -206,7 +206,7 @@ impl SimCluster {
         tables.segments.retain(|_, row| row.object.key() != key);
     }
 
-    /// Removes the directories from the rows of fresh uploads, as versions up to 0.3.0 did with long ones.
+    /// Removes the directories from the rows of fresh uploads, as old rows lack long ones.
     pub fn drop_directory_copies(&self) {
         for row in self.tables.lock().objects.values_mut().filter(|row| row.level == 0 && row.body.is_none())
         {

@@ -204,9 +204,8 @@ impl Meta for Session {
     async fn join(&self, node: &Node, condition: Condition) -> Result<bool, Lost> {
         let incarnation = self.connections.incarnation;
         let node = node.clone();
-        let answers_calls = !self.host.state.lock().lacks_calls;
-        let is_added =
-            self.read(move |tables| tables.join(incarnation, node, condition, answers_calls)).await?;
+        let stands_in = !self.host.state.lock().is_of_0_6;
+        let is_added = self.read(move |tables| tables.join(incarnation, node, condition, stands_in)).await?;
         if is_added {
             self.host.state.lock().joined = Some(self.connections.clone());
         }
@@ -422,15 +421,6 @@ impl Meta for Session {
 
     async fn store_findings(&self, texts: Vec<(Shard, String)>) -> Result<(), Lost> {
         self.write(move |tables, incarnation| tables.store_findings(incarnation, texts)).await
-    }
-
-    async fn brokers_without_lending(&self) -> Result<Vec<i32>, Lost> {
-        let brokers = self.roster().await?.brokers;
-        Ok(brokers
-            .iter()
-            .filter(|row| row.is_connected && !row.answers_calls)
-            .map(|row| row.node.id)
-            .collect())
     }
 
     async fn commit(&self, objects: &[ObjectRow]) -> Result<u64, Lost> {

@@ -148,7 +148,7 @@ impl Tables {
         incarnation: IncarnationId,
         node: Node,
         condition: Condition,
-        answers_calls: bool,
+        stands_in_without_zone: bool,
     ) -> bool {
         if self.brokers.contains_key(&node.id) {
             return false;
@@ -163,9 +163,7 @@ impl Tables {
                 condition,
                 is_connected: true,
                 together: ShardSet::EMPTY,
-                answers_calls,
-                is_upgraded: answers_calls,
-                stands_in_without_zone: answers_calls,
+                stands_in_without_zone,
             },
         );
         self.incarnations.insert(incarnation, IncarnationRow::default());

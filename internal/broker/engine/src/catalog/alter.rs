@@ -8,11 +8,8 @@ use super::{AddPartitionsError, AlterError, Catalog};
 use crate::{
     PARTITIONS_MAX, Requester, Topic,
     deletions::{delete_records, log_shortened},
-    ownership::{AWAITS_GROUPS, PROTECTS_LETTERS},
-    settings::{
-        DELETION_PROTECTION, LETTER_GROUP, LETTER_SOURCES, SCHEDULE_KEEP_PARTITION, SettingChanges,
-        SettingError, TopicSettings, WAIT_FOR_GROUPS, WAIT_FOR_QUEUES,
-    },
+    ownership::PROTECTS_LETTERS,
+    settings::{LETTER_GROUP, LETTER_SOURCES, SettingChanges, SettingError, TopicSettings},
     topics::partition_bytes,
 };
 
@@ -85,42 +82,27 @@ impl Catalog {
         Ok(())
     }
 
-    /// Checks that the storage and all brokers support a topic's new settings.
+    /// Checks that the storage supports a topic's new settings.
     pub(super) fn check_supported(
         &self,
         old: &TopicSettings,
         new: &TopicSettings,
     ) -> Result<(), SettingError> {
-        new.check_tiering(old, &self.env.settings(), self.env.storage.backup().is_some())?;
-        // A broker of release 0.3 would ignore the newer settings, and could not start again with them.
-        for name in [WAIT_FOR_QUEUES, SCHEDULE_KEEP_PARTITION, DELETION_PROTECTION] {
-            if let (None, Some(value)) = (old.given(name), new.given(name))
-                && self.env.ownership.is_in_touch()
-                && !self.env.ownership.are_all_upgraded()
-            {
-                let demand = "all brokers of the cluster must be newer than 0.3".into();
-                return Err(SettingError::Invalid { name, value: value.to_string(), demand });
-            }
-        }
-        Ok(())
+        new.check_tiering(old, &self.env.settings(), self.env.storage.backup().is_some())
     }
 
-    /// An older broker would ignore these settings, and could not start again with them.
+    /// A broker of 0.6.0 would ignore these settings, and could not start again with them.
     pub(super) async fn check_known_to_all(
         &self,
         old: &TopicSettings,
         new: &TopicSettings,
     ) -> Result<(), SettingError> {
-        for (name, call, release) in [
-            (WAIT_FOR_GROUPS, AWAITS_GROUPS, "0.5"),
-            (LETTER_GROUP, PROTECTS_LETTERS, "0.6"),
-            (LETTER_SOURCES, PROTECTS_LETTERS, "0.6"),
-        ] {
+        for name in [LETTER_GROUP, LETTER_SOURCES] {
             if let (None, Some(value)) = (old.given(name), new.given(name))
-                && let Some(node) = self.env.ownership.broker_that_lacks(call).await
+                && let Some(node) = self.env.ownership.broker_that_lacks(PROTECTS_LETTERS).await
             {
                 let demand = format!(
-                    "all brokers must be newer than {release}, but broker {node} is older or does not answer"
+                    "all brokers must be newer than 0.6, but broker {node} is older or does not answer"
                 );
                 return Err(SettingError::Invalid { name, value: value.to_string(), demand });
             }

@@ -209,7 +209,6 @@ impl Catalog {
         .map_err(|error| match error {
             CreateTopicError::Exists(name) if name == request.name => CreateError::Exists(name),
             CreateTopicError::Exists(view) => view_name_taken(&view),
-            CreateTopicError::OlderBroker(_) => CreateError::View(error.to_string()),
             CreateTopicError::Store(error) => CreateError::Store(error),
         })?;
         let topic = Arc::new(Topic::open(&*self.env.storage, &self.env.settings(), row, settings));

@@ -11,9 +11,7 @@ use super::Controller;
 use crate::{
     catalog::prepare_stored_views,
     live_settings::CLEANUP_POLICIES_DIFFER,
-    settings::{
-        BrokerSettings, Configurations, configurations, different_cleanup_policies, unknown_configuration,
-    },
+    settings::{BrokerSettings, Configurations, configurations, different_cleanup_policies},
 };
 
 /// How often a broker looks for absent brokers, if nothing else happens.
@@ -64,7 +62,7 @@ impl ConfigurationWatch {
 }
 
 impl Controller {
-    /// Stores this broker's configuration, notes the members that do not tell theirs, and forgets those that are `gone`. The caller
+    /// Stores this broker's configuration, and forgets those that are `gone`. The caller
     /// must be the only one that changes settings. After a failure, the next check tries again.
     pub(crate) async fn store_configurations(&self, gone: &[i32]) {
         let changes = async {
@@ -89,12 +87,7 @@ impl Controller {
         let me = configured.node_id;
         let own = configured.to_share();
         let view = ownership.view();
-        let old = ownership.older_brokers(&view);
         let stored = self.env.live_settings.configurations.read();
-        // This comes first, because the broker's new configuration may permit deletions.
-        if let Some(node) = old.into_iter().find(|node| *node != me && !stored.contains_key(node)) {
-            return Some((node, unknown_configuration()));
-        }
         if stored.get(&me) != Some(&own) {
             return Some((me, own));
         }
@@ -156,9 +149,7 @@ pub(crate) async fn remember_configured(
     if earlier.as_ref() != Some(&configured) || (own.is_none() && !brokers.is_empty()) {
         let storing = async {
             // Each stored configuration leads to the settings on which the brokers have agreed so far.
-            if let Some(earlier) =
-                brokers.values().find(|it| **it != unknown_configuration()).or(earlier.as_ref())
-            {
+            if let Some(earlier) = brokers.values().next().or(earlier.as_ref()) {
                 while !prepare_stored_views(storage, earlier, settings).await? {}
             }
             storage.settings().store_configured(configured).await
@@ -181,7 +172,7 @@ mod tests {
 
     #[test]
     fn a_broker_is_gone_after_an_hour_without_a_return() {
-        let stored = Configurations::from([1, 2].map(|node| (node, unknown_configuration())));
+        let stored = Configurations::from([1, 2].map(|node| (node, StoredSettings::new())));
         let mut watch = ConfigurationWatch::default();
         for (minute, is_back, gone) in
             [(0, false, 0), (50, true, 0), (70, false, 0), (129, false, 0), (130, false, 1)]

@@ -25,10 +25,9 @@ use thiserror::Error;
 
 use crate::positions::Interests;
 
-/// The newest version of the documents.
+/// The version of the documents that are written.
 const VERSION: u32 = 2;
-/// The version written if a document contains nothing that is new in version 2, so that older programs can
-/// read it.
+/// The oldest version that is read. It only lacks some optional fields.
 const FIRST_VERSION: u32 = 1;
 
 #[derive(Clone, Debug, Error)]
@@ -61,9 +60,9 @@ impl<'de> Deserialize<'de> for Opaque {
     }
 }
 
-fn write<T: Serialize>(version: u32, content: T) -> Bytes {
+fn write<T: Serialize>(content: T) -> Bytes {
     // This cannot fail: all keys are strings, and no type has a custom encoding that fails.
-    serde_json::to_vec(&Versioned { version, content }).unwrap_or_default().into()
+    serde_json::to_vec(&Versioned { version: VERSION, content }).unwrap_or_default().into()
 }
 
 fn read<T: DeserializeOwned>(document: &Bytes) -> Result<T, String> {
@@ -155,15 +154,12 @@ pub(super) fn classic_rows(
         instance_id: member.instance_id.as_ref().map(|instance| instance.as_str().into()),
         client_id: (*member.client_id).into(),
         client_host: (*member.client_host).into(),
-        state: write(
-            FIRST_VERSION,
-            ClassicMemberDocument {
-                session_timeout_ms: millis(member.session_timeout),
-                rebalance_timeout_ms: millis(member.rebalance_timeout),
-                protocols: protocols_document(&member.protocols),
-                assignment: Opaque(member.assignment.clone()),
-            },
-        ),
+        state: write(ClassicMemberDocument {
+            session_timeout_ms: millis(member.session_timeout),
+            rebalance_timeout_ms: millis(member.rebalance_timeout),
+            protocols: protocols_document(&member.protocols),
+            assignment: Opaque(member.assignment.clone()),
+        }),
     };
     let mut members: Vec<MemberRow> = stored.members.iter().map(member).collect();
     members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
@@ -173,14 +169,11 @@ pub(super) fn classic_rows(
             kind: GroupKind::Classic,
             epoch: stored.generation.0,
             protocol_type: stored.protocol_type.as_deref().unwrap_or_default().into(),
-            state: write(
-                if stored.rebalance_due { VERSION } else { FIRST_VERSION },
-                ClassicDocument {
-                    protocol: stored.protocol.clone(),
-                    leader,
-                    rebalance_due: stored.rebalance_due,
-                },
-            ),
+            state: write(ClassicDocument {
+                protocol: stored.protocol.clone(),
+                leader,
+                rebalance_due: stored.rebalance_due,
+            }),
             empty_since,
         },
         members,
@@ -189,7 +182,7 @@ pub(super) fn classic_rows(
 
 /// The row of a group that never had members.
 pub(super) fn bare_row(id: &Arc<str>) -> GroupRow {
-    let state = write(FIRST_VERSION, ClassicDocument { protocol: None, leader: None, rebalance_due: false });
+    let state = write(ClassicDocument { protocol: None, leader: None, rebalance_due: false });
     GroupRow {
         id: id.clone(),
         kind: GroupKind::Classic,
@@ -271,15 +264,12 @@ pub(super) fn consumer_row(id: &Arc<str>, group: &consumer::ConsumerGroup, now: 
         kind: GroupKind::Consumer,
         epoch: row.epoch.0,
         protocol_type: "consumer".into(),
-        state: write(
-            FIRST_VERSION,
-            ConsumerDocument {
-                topics_hash: row.topics_hash,
-                assignment_epoch: assigned.0,
-                patterns,
-                left_at,
-            },
-        ),
+        state: write(ConsumerDocument {
+            topics_hash: row.topics_hash,
+            assignment_epoch: assigned.0,
+            patterns,
+            left_at,
+        }),
         empty_since: None,
     }
 }
@@ -297,30 +287,27 @@ pub(super) fn consumer_member_row(id: &MemberId, member: consumer::StoredMember<
         instance_id: row.instance_id.as_ref().map(|instance| instance.as_str().into()),
         client_id: (*row.client_id).into(),
         client_host: (*row.client_host).into(),
-        state: write(
-            if row.classic.is_some() { VERSION } else { FIRST_VERSION },
-            ConsumerMemberDocument {
-                rack: row.rack.clone(),
-                topics: row.topics.clone(),
-                pattern: row.pattern.clone(),
-                assignor: row.assignor.map(|assignor| assignor.name().into()),
-                rebalance_timeout_ms: millis(row.rebalance_timeout),
-                target: topics_of(target.iter().map(|at| (at, at.partition.0))),
-                epoch: current.epoch.0,
-                previous_epoch: current.previous_epoch.0,
-                state: match current.state {
-                    consumer::MemberState::Stable => MemberStateDocument::Stable,
-                    consumer::MemberState::UnrevokedPartitions => MemberStateDocument::UnrevokedPartitions,
-                    consumer::MemberState::UnreleasedPartitions => MemberStateDocument::UnreleasedPartitions,
-                },
-                assigned: epochs_of(&current.assigned),
-                pending: epochs_of(&current.pending),
-                classic: row.classic.as_ref().map(|classic| ClassicInConsumerDocument {
-                    session_timeout_ms: millis(classic.session_timeout),
-                    protocols: protocols_document(&classic.protocols),
-                }),
+        state: write(ConsumerMemberDocument {
+            rack: row.rack.clone(),
+            topics: row.topics.clone(),
+            pattern: row.pattern.clone(),
+            assignor: row.assignor.map(|assignor| assignor.name().into()),
+            rebalance_timeout_ms: millis(row.rebalance_timeout),
+            target: topics_of(target.iter().map(|at| (at, at.partition.0))),
+            epoch: current.epoch.0,
+            previous_epoch: current.previous_epoch.0,
+            state: match current.state {
+                consumer::MemberState::Stable => MemberStateDocument::Stable,
+                consumer::MemberState::UnrevokedPartitions => MemberStateDocument::UnrevokedPartitions,
+                consumer::MemberState::UnreleasedPartitions => MemberStateDocument::UnreleasedPartitions,
             },
-        ),
+            assigned: epochs_of(&current.assigned),
+            pending: epochs_of(&current.pending),
+            classic: row.classic.as_ref().map(|classic| ClassicInConsumerDocument {
+                session_timeout_ms: millis(classic.session_timeout),
+                protocols: protocols_document(&classic.protocols),
+            }),
+        }),
     }
 }
 
@@ -386,7 +373,7 @@ struct ShareMemberDocument {
 
 pub(super) fn share_row(id: &Arc<str>, epoch: GroupEpoch, empty_since: Option<TimestampMs>) -> GroupRow {
     let kind = GroupKind::Share;
-    let state = write(FIRST_VERSION, ShareDocument {});
+    let state = write(ShareDocument {});
     GroupRow { id: id.clone(), kind, epoch: epoch.0, protocol_type: kind.name().into(), state, empty_since }
 }
 
@@ -396,10 +383,7 @@ pub(super) fn share_member_row(id: &MemberId, profile: &MemberProfile) -> Member
         instance_id: None,
         client_id: (*profile.client_id).into(),
         client_host: (*profile.client_host).into(),
-        state: write(
-            FIRST_VERSION,
-            ShareMemberDocument { rack: profile.rack.clone(), topics: profile.topics.clone() },
-        ),
+        state: write(ShareMemberDocument { rack: profile.rack.clone(), topics: profile.topics.clone() }),
     }
 }
 
@@ -423,7 +407,7 @@ pub(super) fn streams_row(
     empty_since: Option<TimestampMs>,
 ) -> GroupRow {
     let kind = GroupKind::Streams;
-    let state = write(VERSION, group.row());
+    let state = write(group.row());
     GroupRow {
         id: id.clone(),
         kind,
@@ -440,7 +424,7 @@ pub(super) fn streams_member_row(id: &MemberId, member: &streams::Member) -> Mem
         instance_id: member.client.instance_id.as_ref().map(|instance| instance.as_str().into()),
         client_id: (*member.client.id).into(),
         client_host: (*member.client.host).into(),
-        state: write(VERSION, &member.row),
+        state: write(&member.row),
     }
 }
 
@@ -536,22 +520,32 @@ mod tests {
             r#""repartition_sinks":[],"changelogs":{"c":{"partitions":null,"replication_factor":3,"settings":{"k":"v"}}},"#,
             r#""copartitioned":[["a"]]}]},"assignment_epoch":7,"tasks":[4],"standbys":1,"shutdown_by":"m"}"#
         ));
-        assert_eq!(write(VERSION, read::<streams::GroupRow>(&group).unwrap()), group);
+        assert_eq!(write(read::<streams::GroupRow>(&group).unwrap()), group);
         let member = Bytes::from(concat!(
             r#"{"version":2,"process":"p","rack":null,"endpoint":{"host":"h","port":80},"tags":{},"target":{"0_3":"standby"},"#,
             r#""rebalance_timeout_ms":9,"epoch":6,"previous_epoch":5,"held":{"0_3":{"role":"active","since":5,"revoking":true}}}"#
         ));
-        assert_eq!(write(VERSION, read::<streams::MemberRow>(&member).unwrap()), member);
+        assert_eq!(write(read::<streams::MemberRow>(&member).unwrap()), member);
+    }
+
+    fn with_version_2(mut group: StoredGroup) -> StoredGroup {
+        for state in group.members.iter_mut().map(|it| &mut it.state).chain([&mut group.row.state]) {
+            *state = String::from_utf8_lossy(state).replace(r#""version":1"#, r#""version":2"#).into();
+        }
+        group
     }
 
     #[test]
-    fn documents_of_version_1_are_read_and_written_unchanged() {
+    fn documents_of_version_1_are_read_and_written_as_version_2() {
         let classic = stored(
             GroupKind::Classic,
             r#"{"version":1,"protocol":"range","leader":"m"}"#,
             r#"{"version":1,"session_timeout_ms":10000,"rebalance_timeout_ms":60000,"protocols":[["range","AAE"]],"assignment":"AAE"}"#,
         );
-        assert_eq!(classic_rows(&"readers".into(), &read_classic(&classic).unwrap(), None), classic);
+        assert_eq!(
+            classic_rows(&"readers".into(), &read_classic(&classic).unwrap(), None),
+            with_version_2(classic)
+        );
 
         let consumer = stored(
             GroupKind::Consumer,
@@ -559,6 +553,7 @@ mod tests {
             r#"{"version":1,"rack":null,"topics":["orders"],"pattern":null,"assignor":null,"rebalance_timeout_ms":60000,"target":{},"epoch":3,"previous_epoch":2,"state":"stable","assigned":{},"pending":{}}"#,
         );
         let read = read_consumer(&consumer).unwrap();
+        let consumer = with_version_2(consumer);
         let group =
             consumer::ConsumerGroup::restore(read, consumer::ConsumerSettings::default(), Duration::ZERO);
         let member = group.stored_member(&"m".into()).unwrap();

@@ -72,7 +72,7 @@ impl Cluster for Alone {
         Box::pin(ready(Err(PeerError::Unreachable(NO_PEERS.into()))))
     }
 
-    fn answers_calls(&self, node: i32) -> bool {
+    fn is_member(&self, node: i32) -> bool {
         self.view.node(node).is_some()
     }
 

@@ -32,9 +32,9 @@ use crate::{LiveSettings, Topic, settings::BrokerSettings};
 const OTHER_BROKERS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The call that asks another broker to catch up.
 pub(crate) const CATCH_UP: &str = "catch up";
-/// The call that asks whether a broker knows `retention.wait.for.groups`. Yes is an empty answer. Release 0.5 answers with an error.
+/// The call with which a broker of 0.6.0 asks whether this one knows `retention.wait.for.groups`. Yes is an empty answer.
 pub(crate) const AWAITS_GROUPS: &str = "awaits groups";
-/// The same for `errors.deadletterqueue.source.topics`, which release 0.6 lacks.
+/// The call that asks whether a broker knows `errors.deadletterqueue.source.topics`, which release 0.6 lacks.
 pub(crate) const PROTECTS_LETTERS: &str = "protects letters";
 /// The same for the note of disconnected users, which release 0.6 ignores.
 pub(crate) const ENDS_LOGINS: &str = "ends logins";
@@ -104,16 +104,6 @@ impl Ownership {
         self.silent_departures.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The brokers of version 0.2.0, which answer no calls. While this broker is no member, it lists all brokers.
-    pub fn older_brokers(&self, view: &ClusterView) -> Vec<i32> {
-        view.nodes.iter().map(|node| node.id).filter(|id| !self.peers().answers_calls(*id)).collect()
-    }
-
-    /// Whether no broker of release 0.3 or older is a member. It is `false` while this broker is no member.
-    pub fn are_all_upgraded(&self) -> bool {
-        self.peers().are_all_upgraded()
-    }
-
     /// Whether another broker may have just created a topic or a schema that this one does not know yet.
     pub fn may_lag(&self) -> bool {
         !self.is_alone
@@ -131,7 +121,7 @@ impl Ownership {
     }
 
     /// Groups the brokers that may serve readers by zone, from their ids and zones. Also returns how many replicas each partition
-    /// must show at least. A broker of version 0.2.0 would show other replicas, so only leaders serve readers while one runs.
+    /// must show at least. Only leaders serve readers while this broker is no member.
     pub fn reading_zones<'a>(
         &self,
         brokers: impl Iterator<Item = (i32, Option<&'a str>)>,
@@ -140,7 +130,7 @@ impl Ownership {
         let settings = self.settings.broker();
         let cluster = self.has_followers().then(|| self.peers())?;
         for (node, zone) in brokers {
-            if node != settings.node_id && !cluster.answers_calls(node) {
+            if node != settings.node_id && !cluster.is_member(node) {
                 return None;
             }
             if let Some(zone) = zone {

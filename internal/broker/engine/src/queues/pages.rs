@@ -28,7 +28,7 @@ impl Queues {
         loop {
             self.context.has_pages_to_move.notified().await;
             if env.clock.monotonic() >= next_check {
-                // A refused page would end all locks of its queue. A store for release 0.3 cannot read pages.
+                // A refused page would end all locks of its queue. So the store must have space, and answer.
                 let route = route_of(Arc::default(), 0);
                 let last = (TimestampMs(i64::MAX), 0);
                 takes_pages = !env.storage.metrics().is_disk_full
@@ -121,10 +121,7 @@ impl Queue {
         let (written, wanted) = self.with(|it| {
             let mut pages = Vec::new();
             let now = env.clock.monotonic();
-            while takes_pages
-                && !it.origin.is_old_format
-                && let Some((start, runs)) = it.window.page_out(it.origin.next_page, now)
-            {
+            while takes_pages && let Some((start, runs)) = it.window.page_out(it.origin.next_page, now) {
                 let batch = share_rows::encode_page(start, &runs, &*env.clock);
                 pages.push(PendingRecord { due: TimestampMs(it.origin.next_page.into()), batch });
                 it.origin.next_page = it.origin.next_page.wrapping_add(1);

@@ -302,10 +302,6 @@ impl Queue {
             if it.window.should_page_out(now) || it.window.wanted_page(rules, now).is_some() {
                 self.context.has_pages_to_move.notify_one();
             }
-            // A window that is stalled in the old format gets no acknowledgement that would store it.
-            it.is_dirty |= it.origin.is_old_format
-                && it.window.waiting() > 0
-                && self.context.env.ownership.are_all_upgraded();
             if it.is_dirty {
                 drop(self.store(it, None));
             }
@@ -407,7 +403,6 @@ impl Queue {
         let version = it.versions.end() + 1;
         let bounds = self.log.bounds();
         it.notes.follow(&mut it.window, self.context.env.clock.monotonic());
-        it.origin.is_old_format = it.origin.is_old_format && !self.context.env.ownership.are_all_upgraded();
         if it.origin.pages_id != 0 && !it.window.has_pages() {
             it.origin.pages_id = 0;
         }

@@ -80,7 +80,6 @@ impl Queues {
             history.counts.deleted = history.counts.deleted.saturating_add_signed(lost);
             let runs = Vec::from_iter(window.runs().map(|(_, run)| run));
             window = Window::new(window.start(), history, runs)?;
-            origin.is_old_format = false;
             origin.deleted_at = clock.wall();
         }
         Some(ShareRow {

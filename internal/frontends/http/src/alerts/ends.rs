@@ -131,9 +131,7 @@ pub(super) fn absence<'a>(finding: &Finding, report: &'a Report) -> Absence<'a> 
     }
     // Folded cases have no subjects, so any later case may be one of them.
     let may_go_on = (finding.folded > 0 && later.next().is_some())
-        || report.unknown_codes.iter().any(|code| sequel(code).is_some())
-        // A broker of version 0.5 reports no notes, and leaves no verdicts on groups to its successor.
-        || (finding.run == 0 && SEQUELS.iter().any(|it| it.1 == Sequel::Note && it.0.contains(&&*finding.code)));
+        || report.unknown_codes.iter().any(|code| sequel(code).is_some());
     let is_observed = report.runs.iter().any(|&(broker, run)| {
         broker == finding.broker && (run == finding.run || FOUND_AFTER_START.contains(&&*finding.code))
     });

@@ -30,7 +30,7 @@ pub(crate) struct Finding {
     pub(crate) fingerprints: Vec<(Fingerprint, u64)>,
     /// 0 if the fault has no size.
     pub(crate) size: u64,
-    /// Changes when its broker restarts. It is 0 for a broker of version 0.5.
+    /// Changes when its broker restarts.
     pub(crate) run: i64,
 }
 
@@ -76,8 +76,7 @@ pub(super) fn has_grown(size: u64, told_size: u64) -> bool {
 #[serde(default)]
 pub(crate) struct Report {
     pub(crate) findings: Vec<Finding>,
-    /// The cases that cause no alert, but show that a fault goes on: ignored ones, and some notes. A sender of version 0.5 would
-    /// send them if they were among the findings.
+    /// The cases that cause no alert, but show that a fault goes on: ignored ones, and some notes.
     pub(crate) unsent: Vec<Finding>,
     /// The brokers that have answered, each with its [run](Finding::run).
     pub(crate) runs: Vec<(Option<i32>, i64)>,

@@ -124,15 +124,6 @@ async fn set_paused(request: Request, change: SettingChange, words: &'static str
         if !matches!(request.services.groups.describe(queue).await?, Some(GroupDescription::Share(_))) {
             return Err(QueueAdminError::NotFound.into());
         }
-        // Release 0.4 would ignore the pause. It does not know the list of queues either.
-        if matches!(change, SettingChange::Set(_))
-            && let Some(node) = forward::broker_without(&request, "/api/v1/queues").await
-        {
-            let why = format!(
-                "broker {node} is too old to pause a queue; upgrade all brokers first, or stop the workers"
-            );
-            return Err(Error::new(StatusCode::CONFLICT, why));
-        }
         let changes = SettingChanges::Some(vec![(DELIVERY_PAUSED.into(), change)]);
         request.broker().controller().alter_group(queue, changes, false).await?;
         request.audit(words, queue);

@@ -30,7 +30,7 @@ pub(crate) enum Question {
     Partitions(Vec<Lookup>, Detail),
     Request(Passed),
     Jobs(LeaderCall),
-    /// Asks which of these queues have HTTP workers. Version 0.5 cannot parse it.
+    /// Asks which of these queues have HTTP workers.
     HttpWorkers(Vec<Arc<str>>),
     /// Asks for the faults of a broker, with the id and the ledger of the one that sends alerts.
     Alerts(i32, Ledger),
@@ -63,8 +63,6 @@ pub(crate) fn ask(
         Err(failure("cannot be asked, because this broker is out of touch with its cluster"))
     } else if cluster.view().node(node).is_none() {
         Err(failure("has left the cluster"))
-    } else if !cluster.answers_calls(node) {
-        Err(failure("runs an older version, which shares no figures"))
     } else {
         serde_json::to_vec(question)
             .map(|body| cluster.ask(node, PeerService::Http, body.into(), patience))

@@ -132,7 +132,7 @@ pub(crate) async fn require(broker: &Broker, lookups: &[Lookup], detail: &Detail
             return Error::not_found("the topic has been deleted");
         };
         let peers = Peers::of(broker);
-        let leader = peers.callable_leader(Shard::of_log(topic.partitions[*partition].id()));
+        let leader = peers.other_leader(Shard::of_log(topic.partitions[*partition].id()));
         match missing.brokers().find(|(node, _)| Some(*node) == leader) {
             Some((_, why)) => Error::unavailable(why),
             None => peers.not_leader(topic, *partition),

@@ -81,8 +81,6 @@ pub(crate) struct Share {
     rates: Vec<(u64, f32, f32)>,
     /// The id, the kind, the state and the number of members.
     groups: Vec<(Arc<str>, String, String, usize)>,
-    /// Version 0.3 sends none.
-    #[serde(default)]
     assigned: Vec<(Arc<str>, Vec<Arc<str>>)>,
 }
 

@@ -221,16 +221,12 @@ fn new_partitions_end_no_connection() {
 }
 
 #[test]
-fn any_broker_answers_operators_after_the_upgrade() {
+fn any_broker_answers_operators() {
     simulate(1, |_| {
-        let mut site = Site::start(&[Kind::Old, Kind::Plain, Kind::Mqtt]);
-        pause(2000);
+        let site = Site::start(&[Kind::Plain, Kind::Mqtt]);
         let why = |member: &Member| member.broker.broker().operator().check_mqtt().unwrap_err().to_string();
-        assert_eq!(why(&site.members[2]), "MQTT needs an upgrade of broker 1");
-        assert!(refuses(&site.members[2].broker));
-        site.members.remove(0);
         let mut lamp = resume(site.active());
-        assert_eq!(why(&site.members[0]), "broker 3 serves MQTT");
+        assert_eq!(why(&site.members[0]), "broker 2 serves MQTT");
         lamp.publish(&Message::retained("state", "on", 1));
         let plain = site.members[0].broker.broker();
         let retained = OperatorCall::Retained("#".into(), Paging { after: None, limit: 5 });

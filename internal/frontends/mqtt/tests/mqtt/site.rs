@@ -29,7 +29,6 @@ pub struct Member {
 pub enum Kind {
     Mqtt,
     Plain,
-    Old,
     /// With MQTT, and with a clock that stands still.
     Timeless,
 }
@@ -57,7 +56,6 @@ impl Site {
         let id = self.last_id;
         let (host, storage) = self.run(async {
             let host = self.cluster.host();
-            host.set_answers_calls(kind != Kind::Old);
             let storage = host.open(Options::new(Node { id, ..Node::default() })).await.unwrap();
             (host, storage)
         });

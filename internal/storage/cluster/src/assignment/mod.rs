@@ -17,7 +17,7 @@ use ottla_storage::{Random, SHARDS, SeededRandom, Shard};
 /// Each shard prefers the nodes in an order of its own (rendezvous hashing), and goes to the first one with space. So few
 /// shards move between the other nodes when one comes or goes. The result is empty without nodes.
 ///
-/// Brokers of version 0.2.0 compute the same, so the result must never change.
+/// Brokers of other releases compute the same, so the result must never change.
 pub(crate) fn assign(nodes: &[i32]) -> Vec<i32> {
     let share = |index| SHARDS / nodes.len() + usize::from(index < SHARDS % nodes.len());
     let mut space: Vec<_> = nodes.iter().enumerate().map(|(index, node)| (*node, share(index))).collect();

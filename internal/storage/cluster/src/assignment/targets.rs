@@ -18,7 +18,6 @@ use crate::{
 pub(crate) struct Targets {
     /// The brokers that take shards, sorted.
     pub(crate) nodes: Vec<i32>,
-    /// Empty while a broker of version 0.2.0 is a member, because that one follows no plan.
     pub(crate) plan: Bytes,
     pub(crate) pinned: Option<(i32, ShardSet)>,
 }
@@ -32,8 +31,7 @@ impl Targets {
         if nodes.is_empty() {
             nodes = without(|it| it == Condition::Stopping);
         }
-        let plan = if all_follow_plans(roster) { roster.plan.bytes.clone() } else { Bytes::new() };
-        Self { nodes, plan, pinned: roster.together() }
+        Self { nodes, plan: roster.plan.bytes.clone(), pinned: roster.together() }
     }
 
     /// The node for each shard. The result is empty without nodes.
@@ -70,11 +68,6 @@ impl Targets {
         change(&mut spread);
         spread.owners().iter().map(|owner| self.nodes[*owner]).collect()
     }
-}
-
-/// Plans and calls came with the same release.
-pub(crate) fn all_follow_plans(roster: &Roster) -> bool {
-    roster.brokers.iter().all(|row| row.answers_calls)
 }
 
 /// The shards that this broker should have, computed anew when the targets change.

@@ -1,7 +1,7 @@
 //! Reads the logs of shards that this broker has claimed.
 //!
 //! A log's row has its state at some offset. The directories of objects have its runs, and notes on the batches since then.
-//! Rows have copies of the directories, so a missing object does not hinder a load. But versions up to 0.3.0 stored no long
+//! Rows have copies of the directories, so a missing object does not hinder a load. But old rows have no long
 //! copies. If such an object is unreadable, the broker *withholds* the logs that may be in it: it could use their offsets twice.
 
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};

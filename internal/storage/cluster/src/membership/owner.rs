@@ -63,7 +63,7 @@ pub(super) async fn is_original(bucket: &Bucket, meta: &dyn Meta) -> Result<bool
     let tables = |instance: &str| instance.split_once(' ').map(|(_, tables)| tables.to_owned());
     Ok(match noted.zip(meta.instance().await?) {
         Some((noted, current)) => tables(&noted) == tables(&current),
-        // Running brokers up to 0.3.0 delete objects in any case.
+        // An old bucket names no tables. A running broker deletes objects in any case.
         None => meta.roster().await?.brokers.iter().any(|row| row.is_connected),
     })
 }
@@ -75,7 +75,7 @@ pub(super) async fn objection(
     meta: &dyn Meta,
     is_outdated: bool,
 ) -> Result<Option<String>, JoinError> {
-    // Versions up to 0.3.0 write no such object.
+    // An old bucket has no such object.
     let Some(revision) = read(bucket).await? else {
         return Ok(is_outdated.then(|| "it lacks the cluster's latest commits".into()));
     };

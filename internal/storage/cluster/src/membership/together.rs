@@ -19,10 +19,6 @@ impl Roster {
     /// [`Shard::ANCHOR`], so the choice holds when the offers grow. Otherwise it is the one that lacks the fewest, so the choice
     /// holds while they move.
     pub(crate) fn together(&self) -> Option<(i32, ShardSet)> {
-        // Version 0.2.0 would not hand its shards over.
-        if !self.brokers.iter().all(|row| row.answers_calls) {
-            return None;
-        }
         let owner = |shard: &Shard| self.shards.get(shard.index()).and_then(|it| it.0);
         let rank = |row: &&BrokerRow| {
             let lacks = |shard: &Shard| owner(shard) != Some(row.incarnation);

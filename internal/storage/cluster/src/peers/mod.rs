@@ -135,23 +135,15 @@ impl Peers {
         calls
     }
 
-    /// See [`Cluster::answers_calls`](ottla_storage::Cluster::answers_calls).
-    pub(crate) fn answers_calls(&self, node: i32) -> bool {
-        self.is_member_with(node, |row| row.answers_calls)
+    /// See [`Cluster::is_member`](ottla_storage::Cluster::is_member).
+    pub(crate) fn is_member(&self, node: i32) -> bool {
+        self.is_member_with(node, |_| true)
     }
 
     /// Whether a broker is a member, and its release has an ability.
     pub(crate) fn is_member_with(&self, node: i32, ability: fn(&BrokerRow) -> bool) -> bool {
         self.state.lock().incarnation.as_ref().is_some_and(|it| {
             it.roster.borrow().brokers.iter().any(|row| row.node.id == node && ability(row))
-        })
-    }
-
-    /// See [`Cluster::are_all_upgraded`](ottla_storage::Cluster::are_all_upgraded).
-    pub(crate) fn are_all_upgraded(&self) -> bool {
-        self.state.lock().incarnation.as_ref().is_some_and(|it| {
-            let brokers = &it.roster.borrow().brokers;
-            !brokers.is_empty() && brokers.iter().all(|row| row.is_upgraded)
         })
     }
 
@@ -238,11 +230,9 @@ impl Peers {
 impl PeersState {
     fn receiver(&self, node: i32) -> Result<IncarnationId, &'static str> {
         let incarnation = self.incarnation.as_ref().ok_or("this broker has no connection to the database")?;
-        match incarnation.roster.borrow().brokers.iter().find(|row| row.node.id == node && row.is_connected) {
-            Some(row) if row.answers_calls => Ok(row.incarnation),
-            Some(_) => Err("its release is too old"),
-            None => Err("it is not running"),
-        }
+        let roster = incarnation.roster.borrow();
+        let row = roster.brokers.iter().find(|row| row.node.id == node && row.is_connected);
+        row.map(|row| row.incarnation).ok_or("it is not running")
     }
 
     /// Takes the messages for one statement.

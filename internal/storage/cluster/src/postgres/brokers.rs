@@ -20,25 +20,6 @@ use crate::{
     objects::IncarnationId,
 };
 
-/// The rows in `counter` tell the others which versions of the tables this incarnation knows, and its other abilities.
-macro_rules! join_statement {
-    ($further_inserts:literal) => {
-        concat!(
-            "WITH added AS (
-                 INSERT INTO broker (life, node, zone, listeners, hosts, ports, condition) VALUES ($1, $2, $3, $4, $5, $6, $7)
-                 ON CONFLICT (node) DO NOTHING RETURNING life, node),
-             marked AS (
-                 INSERT INTO counter SELECT ability || node, life FROM added, unnest(ARRAY['format 2:', 'format 3:', 'calls:', 'lends:', 'stands in:'] || $10::text[]) ability
-                 ON CONFLICT (name) DO UPDATE SET value = excluded.value),
-             listed AS (
-                 INSERT INTO peer SELECT node, life, $8, $9 FROM added
-                 ON CONFLICT (node) DO UPDATE SET life = excluded.life, backend = excluded.backend, channel = excluded.channel)",
-            $further_inserts,
-            " INSERT INTO life (life) SELECT life FROM added RETURNING pg_notify(current_schema(), '')::text"
-        )
-    };
-}
-
 /// Makes the other brokers read the roster soon.
 pub(super) fn hint() -> Sql {
     sql!("SELECT pg_notify(current_schema(), '')::text")
@@ -46,11 +27,21 @@ pub(super) fn hint() -> Sql {
 
 pub(super) async fn join(session: &Session, node: &Node, condition: Condition) -> Result<bool, Lost> {
     session.note_read_only().await?;
-    let with_tables = join_statement!(
-        ", entitled AS (INSERT INTO commit_right SELECT life FROM added), counted AS (INSERT INTO commit_count SELECT life FROM added)"
-    );
+    // The rows in `counter` tell the others what this incarnation can do. Brokers of 0.6.0 and the triggers on `peer` need all but `stands in:`.
     let insert = sql!(
-        if session.has_commit_tables { with_tables } else { join_statement!("") },
+        "WITH added AS (
+             INSERT INTO broker (life, node, zone, listeners, hosts, ports, condition) VALUES ($1, $2, $3, $4, $5, $6, $7)
+             ON CONFLICT (node) DO NOTHING RETURNING life, node),
+         marked AS (
+             INSERT INTO counter SELECT ability || node, life
+             FROM added, unnest(ARRAY['format 2:', 'format 3:', 'calls:', 'lends:', 'repeats:', 'stands in:']) ability
+             ON CONFLICT (name) DO UPDATE SET value = excluded.value),
+         listed AS (
+             INSERT INTO peer SELECT node, life, $8, $9 FROM added
+             ON CONFLICT (node) DO UPDATE SET life = excluded.life, backend = excluded.backend, channel = excluded.channel),
+         entitled AS (INSERT INTO commit_right SELECT life FROM added),
+         counted AS (INSERT INTO commit_count SELECT life FROM added)
+         INSERT INTO life (life) SELECT life FROM added RETURNING pg_notify(current_schema(), '')::text",
         session.incarnation.0,
         node.id,
         node.zone.clone(),
@@ -60,7 +51,6 @@ pub(super) async fn join(session: &Session, node: &Node, condition: Condition) -
         condition.name(),
         session.calls.backend,
         session.calls.channel.clone(),
-        Vec::from_iter(session.has_change_tables.then_some("repeats:")),
     );
     let is_added = !session.call(&session.commits, insert).await?.is_empty();
     if is_added {
@@ -102,8 +92,6 @@ pub(super) async fn roster(session: &Session) -> Result<Roster, Lost> {
     let query = sql!(
         "SELECT versions.*, shards.*, life, node, zone, listeners, hosts, ports, beat, condition,
                 NOT pg_try_advisory_xact_lock(life # current_setting('ottla.locks')::int),
-                life IN (SELECT value FROM counter WHERE name LIKE 'calls:%') AS answers_calls,
-                life IN (SELECT value FROM counter WHERE name LIKE 'format 3:%') AS is_upgraded,
                 life IN (SELECT value FROM counter WHERE name LIKE 'stands in:%') AS stands_in,
                 (SELECT value FROM counter WHERE name = 'plan') AS plan_version,
                 CASE WHEN place = 1 THEN (
@@ -205,14 +193,6 @@ pub(super) async fn forget_other_incarnations(session: &Session) -> Result<(), L
     session.write_or_end(statements).await.map(drop)
 }
 
-pub(super) async fn without_lending(session: &Session) -> Result<Vec<i32>, Lost> {
-    let query = sql!(
-        "SELECT node FROM broker WHERE life NOT IN (SELECT value FROM counter WHERE name LIKE 'lends:%')
-         AND NOT pg_try_advisory_xact_lock(life # current_setting('ottla.locks')::int) ORDER BY node"
-    );
-    Ok(column(&session.read(query).await?, |row| row.get(0)))
-}
-
 pub(super) async fn read_versions(session: &Session) -> Result<Versions, Lost> {
     let query = sql!(
         "SELECT array_agg(value ORDER BY name DESC) FROM counter WHERE name IN ('topics', 'settings', 'security', 'schemas')"
@@ -237,15 +217,12 @@ fn broker(row: &Row) -> BrokerRow {
             .get::<_, Option<&[u8]>>("together")
             .and_then(|it| it.try_into().ok())
             .map_or(ShardSet::EMPTY, ShardSet),
-        answers_calls: row.get("answers_calls"),
-        is_upgraded: row.get("is_upgraded"),
         stands_in_without_zone: row.get("stands_in"),
     }
 }
 
 fn versions(row: &Row) -> Versions {
     let values: Vec<i64> = row.get(0);
-    // A read-only connection may find the tables of Ottla 0.2.0, which lack the last counter.
     let [topics, settings, security, schemas] =
         std::array::from_fn(|at| values.get(at).map_or(0, |value| value.cast_unsigned()));
     Versions { incarnation: 0, topics, settings, security, schemas }

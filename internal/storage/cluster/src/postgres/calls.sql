@@ -1,4 +1,4 @@
--- The tables of calls between brokers. Any broker that knows them adds them, and older brokers ignore them.
+-- The tables of calls between brokers.
 -- A crash or a failover empties them. It also ends all incarnations, so nobody misses a row.
 
 CREATE UNLOGGED TABLE peer (

@@ -1,4 +1,4 @@
--- The tables that tell brokers which offsets and permissions have changed. Older brokers ignore them.
+-- The tables that tell brokers which offsets and permissions have changed. repeats.rs, offset_cache.rs and security.rs use them.
 -- They may exist without the triggers: on a former subscriber, or after an older dump has replaced the other tables.
 
 ALTER TABLE group_offset ADD IF NOT EXISTS repeat_id bigint;

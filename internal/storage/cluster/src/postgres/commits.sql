@@ -1,4 +1,4 @@
--- The rows that a commit locks and updates. Older brokers ignore these tables.
+-- The rows that a commit locks and updates.
 
 CREATE TABLE IF NOT EXISTS commit_count (
     life bigint,

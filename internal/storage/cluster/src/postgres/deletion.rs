@@ -102,12 +102,10 @@ pub(super) async fn purge(session: &Session) -> Result<bool, Lost> {
             "DELETE FROM former_topic WHERE name IN (
                  SELECT name FROM former_topic WHERE deleted_at < now() - interval '1 day' FOR UPDATE SKIP LOCKED)"
         ),
-        sql!(if session.has_commit_tables {
+        sql!(
             "WITH gone AS (DELETE FROM life WHERE is_swept AND ended_at < now() - interval '90 days' RETURNING life)
              DELETE FROM commit_count WHERE EXISTS (SELECT FROM gone) AND life IN (SELECT life FROM gone)"
-        } else {
-            "DELETE FROM life WHERE is_swept AND ended_at < now() - interval '90 days'"
-        }),
+        ),
         sql!("DELETE FROM marker WHERE NOT EXISTS (SELECT FROM log WHERE id = marker.log)"),
         sql!(
             "WITH gone AS (DELETE FROM segment WHERE (log, end_offset) IN (

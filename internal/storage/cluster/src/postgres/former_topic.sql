@@ -1,4 +1,4 @@
--- The shards of deleted topics, by partition. Any broker that knows this table adds it, and older brokers ignore it.
+-- The shards of deleted topics, by partition.
 
 CREATE TABLE former_topic (
     name text PRIMARY KEY,

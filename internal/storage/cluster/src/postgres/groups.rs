@@ -13,7 +13,6 @@ use tokio_postgres::Row;
 use super::{
     Postgres,
     connection::{Columns, Sql, bytea, column, sql},
-    topics::older_brokers,
 };
 
 /// The most groups that are loaded at a time, because each can be large.
@@ -151,36 +150,21 @@ fn group(rows: &[Row]) -> Result<StoredGroup, StateStoreError> {
     Ok(StoredGroup { row, members: rows.iter().filter_map(member).collect() })
 }
 
-/// A broker of version 0.2.0 loads no group at all if one has a kind that it does not know. So such a group is refused while one of those
-/// brokers runs, and raises the version of the tables afterwards. The failing cast puts the reason into the error.
-fn require_format(kind: GroupKind) -> Option<Sql> {
-    (!matches!(kind, GroupKind::Classic | GroupKind::Consumer)).then(|| {
-        sql!(concat!(
-            "UPDATE counter SET value = coalesce('this kind of group needs an upgrade of broker ' || (",
-            older_brokers!(),
-            " LIMIT 1), '2')::bigint WHERE name = 'format' AND value < 2"
-        ))
-    })
-}
-
 fn statements(change: GroupChange) -> Vec<Sql> {
     let delete_member = |group: &str, id: &str| {
         sql!("DELETE FROM member WHERE group_id = $1 AND sha256(id) = sha256($2)", bytea(group), bytea(id))
     };
     match change {
-        GroupChange::PutGroup(row) => require_format(row.kind)
-            .into_iter()
-            .chain([sql!(
-                "INSERT INTO consumer_group VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT (id) DO UPDATE
+        GroupChange::PutGroup(row) => vec![sql!(
+            "INSERT INTO consumer_group VALUES ($1, $2, $3, $4, $5, $6) ON CONFLICT (id) DO UPDATE
              SET kind = $2, epoch = $3, protocol_type = $4, state = $5, empty_since = $6",
-                bytea(&row.id),
-                row.kind.name(),
-                row.epoch,
-                bytea(&row.protocol_type),
-                row.state.to_vec(),
-                row.empty_since.map(|time| time.0),
-            )])
-            .collect(),
+            bytea(&row.id),
+            row.kind.name(),
+            row.epoch,
+            bytea(&row.protocol_type),
+            row.state.to_vec(),
+            row.empty_since.map(|time| time.0),
+        )],
         GroupChange::DeleteGroup { group } => {
             vec![sql!("DELETE FROM consumer_group WHERE id = $1", bytea(&group))]
         }

@@ -111,8 +111,7 @@ pub(super) async fn segments_by_object(
 }
 
 pub(super) async fn commit(session: &Session, objects: &[ObjectRow]) -> Result<u64, Lost> {
-    let text = if session.has_commit_tables { commits::COMMIT } else { commits::COMMIT_WITHOUT_TABLES };
-    let mut insert = insert_objects(text, session.incarnation, objects);
+    let mut insert = insert_objects(commits::COMMIT, session.incarnation, objects);
     insert.parameters.push(Box::new(session.commit_span.load(Ordering::Relaxed)));
     let rows = session.call(&session.commits, insert).await?;
     let Some(row) = rows.first() else { return Err(session.end(Lost::fenced())) };

@@ -103,10 +103,7 @@ impl Meta for Session {
     }
 
     async fn commits(&self, incarnation: IncarnationId) -> Result<i64, Lost> {
-        // `life` has all marks, and all commits of a broker without the tables.
-        let text =
-            if self.has_commit_tables { commits::COUNT } else { "SELECT commits FROM life WHERE life = $1" };
-        let rows = self.call(&self.commits, sql!(text, incarnation.0)).await?;
+        let rows = self.call(&self.commits, sql!(commits::COUNT, incarnation.0)).await?;
         Ok(rows.first().map_or(0, |row| row.get(0)))
     }
 
@@ -258,10 +255,6 @@ impl Meta for Session {
 
     async fn store_findings(&self, texts: Vec<(Shard, String)>) -> Result<(), Lost> {
         findings::store(self, texts).await
-    }
-
-    async fn brokers_without_lending(&self) -> Result<Vec<i32>, Lost> {
-        brokers::without_lending(self).await
     }
 
     async fn commit(&self, objects: &[ObjectRow]) -> Result<u64, Lost> {

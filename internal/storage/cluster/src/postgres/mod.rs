@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `url`, `parameters`, `ambient`, `password_file`, `tls` | the connection settings |
 //! | `search_path`, `schema` | the schema of the tables |
-//! | `additions` | the tables that an upgrade adds, and their rights |
+//! | `migrations`, `rights` | the upgrade of older tables and the guard against older brokers; the rights of added tables |
 //! | `connection` | one connection, and the statements for it |
 //! | `session` | the connections of an incarnation |
 //! | `writer` | the ordered, fenced changes of an incarnation |
@@ -14,7 +14,6 @@
 //! | `deletion`, `stranded` | dead objects and left rows, and objects that nothing names |
 //! | `facts`, `findings` | facts about the whole cluster, and damage in the bucket |
 //! | `commits` | the statement that acknowledges batches |
-//! | `changes` | the tables that tell which offsets and permissions have changed |
 //! | `repeats`, `offset_cache`, `offset_rows` | commits that change no offset, the offsets in memory, and their rows |
 //! | `primary` | a primary that is read-only, or lacks its standby |
 //! | `activity` | old snapshots and spare connections, for `ottla doctor` |
@@ -26,13 +25,11 @@
 //! | `topics`, `groups`, `offsets`, `transactions`, `queues`, `settings`, `security`, `registry` | the stores |
 
 pub(crate) mod activity;
-mod additions;
 mod ambient;
 mod balance;
 mod blobs;
 mod brokers;
 mod calls;
-mod changes;
 mod commits;
 mod connection;
 mod deletion;
@@ -42,6 +39,7 @@ mod groups;
 pub(crate) mod import;
 mod logs;
 mod meta;
+mod migrations;
 pub(crate) mod notice;
 mod offset_cache;
 mod offset_rows;
@@ -52,6 +50,7 @@ mod primary;
 mod queues;
 mod registry;
 mod repeats;
+mod rights;
 mod schema;
 mod search_path;
 mod security;
@@ -145,7 +144,7 @@ struct Link {
     session: Mutex<Weak<Session>>,
     /// Counts the logs that this broker has created, to give them to the brokers in turn.
     created_logs: AtomicU64,
-    /// Whether the tables are created if they are missing.
+    /// Whether the tables are created or migrated if necessary.
     may_create: bool,
     heartbeat_thread: OnceLock<Spawn>,
     offset_limits: OnceLock<OffsetLimits>,
@@ -250,7 +249,7 @@ impl Postgres {
         self.write_for(|_| statements)
     }
 
-    /// Like [`write`](Self::write), for statements that depend on the session's tables.
+    /// Like [`write`](Self::write), for statements that depend on the session.
     fn write_for(
         &self,
         statements: impl FnOnce(&Session) -> Vec<Sql>,

@@ -19,17 +19,15 @@ use super::{
     session::Session,
 };
 
-/// A query for the columns of offsets. They have the times of repeats if the session has that table.
+/// A query for the columns of offsets, with the times of repeats.
 macro_rules! select_offsets {
-    (@ $time:expr, $rest:literal) => {
-        concat!("SELECT topic, partition, topic_name, position, leader_epoch, metadata, ", $time, ", expires_at ", $rest)
-    };
-    ($session:expr, $rest:literal) => {
-        if $session.has_change_tables {
-            select_offsets!(@ last_commit!(), $rest)
-        } else {
-            select_offsets!(@ "committed_at", $rest)
-        }
+    ($rest:literal) => {
+        concat!(
+            "SELECT topic, partition, topic_name, position, leader_epoch, metadata, ",
+            last_commit!(),
+            ", expires_at ",
+            $rest
+        )
     };
 }
 
@@ -65,16 +63,8 @@ fn delete_pending(group: &str, keys: &[OffsetKey]) -> Sql {
 
 /// The statements of a plain commit.
 pub(super) fn commit(session: &Session, group: &str, offsets: &[OffsetRow]) -> Vec<Sql> {
-    let upsert = "INSERT INTO group_offset SELECT $1, *
-             FROM unnest($2::bytea[], $3::int[], $4::bytea[], $5::bigint[], $6::int[], $7::bytea[], $8::bigint[], $9::bigint[])
-             ON CONFLICT (group_id, topic, partition) DO UPDATE
-             SET (position, leader_epoch, metadata, committed_at, expires_at) =
-                 (excluded.position, excluded.leader_epoch, excluded.metadata, excluded.committed_at, excluded.expires_at)";
     let retention = session.link.offset_limits().retention;
-    let commit = match session.has_change_tables {
-        true => repeats::parameters(with_offsets(repeats::COMMIT, group, offsets), offsets, retention),
-        false => with_offsets(upsert, group, offsets),
-    };
+    let commit = repeats::parameters(with_offsets(repeats::COMMIT, group, offsets), offsets, retention);
     vec![delete_pending(group, &column(offsets, |it| it.key)), commit]
 }
 
@@ -92,7 +82,6 @@ impl OffsetStore for Postgres {
     ) -> Result<Vec<OffsetRow>, StateStoreError> {
         let session = self.session()?;
         let query = select_offsets!(
-            session,
             "FROM unnest($2::bytea[], $3::int[]) WITH ORDINALITY wanted(topic, partition, place)
              JOIN group_offset o USING (topic, partition) WHERE group_id = $1 ORDER BY place"
         );
@@ -106,14 +95,11 @@ impl OffsetStore for Postgres {
         max: usize,
     ) -> Result<OffsetPage, StateStoreError> {
         let session = self.session()?;
-        if session.has_change_tables
-            && let Some(page) = session.offsets.read_page(&session, group, from, max).await?
-        {
+        if let Some(page) = session.offsets.read_page(&session, group, from, max).await? {
             return Ok(page);
         }
         let query = sql!(
             select_offsets!(
-                session,
                 "FROM group_offset o WHERE group_id = $1 AND (topic, partition) >= ($2, $3) ORDER BY topic, partition LIMIT $4"
             ),
             bytea(group),
@@ -224,14 +210,7 @@ impl OffsetStore for Postgres {
             expiry.cutoff().0,
             limit(max).min(i64::MAX - 1),
         );
-        let written = self.write_for(|session| {
-            session
-                .has_change_tables
-                .then(|| repeats::renew(group, expiry))
-                .into_iter()
-                .chain([delete])
-                .collect()
-        });
+        let written = self.write(vec![repeats::renew(group, expiry), delete]);
         Box::pin(async move {
             let rows = written.await?;
             Ok(Expired { deleted: rows.iter().take(max).map(key).collect(), more: rows.len() > max })
@@ -240,10 +219,7 @@ impl OffsetStore for Postgres {
 
     async fn tidy_offsets(&self, now: TimestampMs) -> Result<(), StateStoreError> {
         let session = self.session()?;
-        if session.has_change_tables {
-            while !session.tidy(repeats::settle(now)).await?.is_empty() {}
-            session.tidy(delete_unused_stamps()).await?;
-        }
-        Ok(())
+        while !session.tidy(repeats::settle(now)).await?.is_empty() {}
+        session.tidy(delete_unused_stamps()).await.map(drop)
     }
 }

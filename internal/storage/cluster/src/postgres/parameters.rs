@@ -19,7 +19,7 @@ enum Treatment {
     Library,
     /// The broker always behaves as these values say. It warns of any other value.
     Ignored(&'static [&'static str]),
-    /// The broker supports only these values. Another value in a variable causes only a warning, because 0.3.0 started with it.
+    /// The broker supports only these values. Another value in a variable causes only a warning, because the variable may be meant for other programs.
     Refused(&'static [&'static str]),
 }
 

@@ -41,15 +41,9 @@ impl QueueStore for Postgres {
         });
         let turn =
             has_routes.then(|| sql!("SELECT pg_advisory_xact_lock(current_setting('ottla.locks')::int, 2)"));
-        // A broker of release 0.3 must not join afterwards, because it could not serve these queues.
-        let has_format_3 = changes.iter().any(|it| {
-            matches!(it, QueueChange::Advance(row) | QueueChange::Reset(row) if row.state.starts_with(&[ShareRow::FORMAT_3]))
-        });
-        let raise =
-            has_format_3.then(|| sql!("UPDATE counter SET value = 3 WHERE name = 'format' AND value < 3"));
         let written = self.write_for(|session| {
             let changes = changes.into_iter().flat_map(|change| statements(session, change));
-            turn.into_iter().chain(raise).chain(changes).collect()
+            turn.into_iter().chain(changes).collect()
         });
         Box::pin(async { written.await.map(drop) })
     }

@@ -1,4 +1,4 @@
--- The tables of queues. Any broker that knows them adds them, and older brokers ignore them.
+-- The tables of queues.
 
 CREATE TABLE share (
     group_id bytea CONSTRAINT id_length CHECK (length(group_id) <= 2048),

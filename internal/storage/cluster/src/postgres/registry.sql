@@ -1,4 +1,4 @@
--- The table of the schema registry. Any broker that knows it adds it, and older brokers ignore it.
+-- The table of the schema registry.
 
 CREATE TABLE registry (
     revision bigint NOT NULL UNIQUE,

@@ -6,8 +6,8 @@
 //! Invariants:
 //! - The time of an offset's last commit is the later one of `committed_at` and its set's `repeated_at`.
 //! - A repeat is a change behind the fence, like any other commit.
-//! - Version 0.5.0 reads only `committed_at`. So commits write all their rows while any broker lacks `offset_repeat`.
-//! - `committed_at` is behind by at most a tenth of the retention. So a return to 0.5.0 expires no offset of a live consumer.
+//! - A broker of 0.6.0 that has joined before `offset_repeat` existed reads only `committed_at`. So commits write all their rows while one runs.
+//! - `committed_at` is behind by at most a tenth of the retention. So such a broker expires no offset of a live consumer.
 //! - [`settle`] locks sets before their rows, and a commit locks them in the other order. So `settle` never waits for a lock.
 
 use std::{

@@ -3,7 +3,7 @@
 //! Advisory locks and channels belong to the whole database. So each lock's key includes the session's setting `ottla.locks`, and the
 //! common channel has the schema's name. For the schema `ottla`, both are those of earlier versions.
 //!
-//! Versions up to 0.3.0 used that schema whatever the search path was. Their tables lack the fact `search_path`.
+//! Old clusters are in that schema whatever the search path is. Their tables lack the fact `search_path`.
 
 use std::{fmt, sync::Once};
 
@@ -18,7 +18,7 @@ use crate::meta::Lost;
 pub(super) struct Schema(String);
 
 impl Schema {
-    /// The first schema of the path that has a cluster, or else the first one. A cluster from before 0.4.0 stays where it is.
+    /// The first schema of the path that has a cluster, or else the first one. An old cluster stays where it is.
     pub(super) async fn choose(connection: &Connection, path: &SearchPath) -> Result<Self, Lost> {
         if path.schemas == [DEFAULT_SCHEMA] {
             return Self::new(DEFAULT_SCHEMA);

@@ -1,10 +1,10 @@
--- Version 1 of a cluster's tables. docs/internals/formats/cluster.md describes them.
+-- The first tables of a cluster. migrations.rs adds the others, and docs/internals/formats/cluster.md describes them.
 -- Texts that clients choose are bytea: they may contain NUL, and must sort by their bytes.
 -- An entry of an index has at most 2704 bytes after compression. The checks of ids make the limit the same for all.
 
 CREATE TABLE fact (name text PRIMARY KEY, value bytea NOT NULL);
 CREATE TABLE counter (name text PRIMARY KEY, value bigint NOT NULL);
-INSERT INTO counter VALUES ('format', 1), ('topics', 0), ('settings', 0), ('security', 0), ('producer_ids', 0);
+INSERT INTO counter VALUES ('format', 3), ('topics', 0), ('settings', 0), ('security', 0), ('producer_ids', 0);
 
 CREATE TABLE life (
     life bigint PRIMARY KEY,

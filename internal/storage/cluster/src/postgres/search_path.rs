@@ -5,7 +5,7 @@ pub(super) const DEFAULT_SCHEMA: &str = "ottla";
 pub(super) struct SearchPath {
     /// At least one.
     pub(super) schemas: Vec<String>,
-    /// Whether it is from `options`, where versions up to 0.3.0 accepted and ignored it.
+    /// Whether it is from `options`, which was ignored when an old cluster was created.
     pub(super) was_ignored: bool,
 }
 

@@ -43,9 +43,6 @@ impl SecurityStore for Postgres {
 
     async fn security_changes(&self, seen: u64) -> Result<Option<Vec<SecurityChange>>, StateStoreError> {
         let session = self.session()?;
-        if !session.has_change_tables {
-            return Ok(None);
-        }
         // One statement, so that the list and the rows show the same moment. Passwords come in the order in which they were set.
         let query = sql!(
             "WITH listed AS (SELECT version, kind, texts FROM security_change WHERE version > $1 LIMIT $2::bigint + 1)
@@ -66,19 +63,16 @@ impl SecurityStore for Postgres {
     }
 
     async fn change_security(&self, changes: Vec<SecurityChange>) -> Result<(), StateStoreError> {
-        let written = self.write_for(|session| {
-            let mut statements = vec![raise_version("security"), hint()];
-            if session.has_change_tables && changes.len() <= LISTED_MAX {
-                statements.push(sql!(
+        let mut statements = vec![raise_version("security"), hint()];
+        if changes.len() <= LISTED_MAX {
+            statements.push(sql!(
                     "DELETE FROM security_change WHERE version <= (SELECT value - $1 FROM counter WHERE name = 'security')",
                     LISTED_VERSIONS
                 ));
-                statements.extend((0..).zip(&changes).map(|(place, change)| list(place, change)));
-            }
-            statements.extend(changes.into_iter().map(statement));
-            statements
-        });
-        written.await.map(drop)
+            statements.extend((0..).zip(&changes).map(|(place, change)| list(place, change)));
+        }
+        statements.extend(changes.into_iter().map(statement));
+        self.change(statements).await
     }
 
     async fn decoy_secret(&self, proposed: Vec<u8>) -> Result<Vec<u8>, StateStoreError> {

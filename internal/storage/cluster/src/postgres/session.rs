@@ -5,7 +5,6 @@
 
 use std::{
     fmt,
-    ops::RangeInclusive,
     sync::{
         Arc, Weak,
         atomic::{AtomicBool, AtomicI64, Ordering},
@@ -27,12 +26,12 @@ use tokio_postgres::{
 
 use super::{
     Link,
-    additions::{refuse_leftovers, with_inherited_rights},
     balance::KnownBalance,
     blobs::reserve,
     calls::{Calls, Inbox},
-    changes, commits,
-    connection::{Closer, Connection, Ending, Sql, end, sql},
+    commits,
+    connection::{Closer, Connection, Ending, Sql, end},
+    migrations,
     offset_cache::OffsetCache,
     primary,
     schema::{Schema, warn_of_other_cluster},
@@ -43,9 +42,6 @@ use crate::{
     candidates::first_address, identity::REFUSED_PART, meta::Lost, objects::IncarnationId, tasks::spawn,
 };
 
-/// The versions of the tables that this code knows. Version 2 differs only in that it may have ordered topics and newer kinds of group.
-/// Version 3 may have queue rows of format 3, and chunks in several tables.
-const FORMATS: RangeInclusive<i64> = 1..=3;
 /// The oldest Postgres that has everything that the statements need, as `server_version_num`.
 const POSTGRES_MIN: i32 = 140_000;
 /// The time for the other connections and the tables, besides a multiple of the time that the first login took.
@@ -66,18 +62,12 @@ pub(super) struct Session {
     pub(super) server: Server,
     /// Whether some broker's objects fail. It may be waiting for a connection.
     pub(super) is_crowded: AtomicBool,
-    /// Whether the tables by expiry have been seen.
-    pub(super) has_chunk_tables: AtomicBool,
     /// For heartbeats and fencing. Nothing on it waits for the disk.
     pub(super) heartbeats: Connection,
     /// For the acknowledgement of batches.
     pub(super) commits: Connection,
-    /// Whether the incarnation uses `commit_right` and `commit_count`. A command never does.
-    pub(super) has_commit_tables: bool,
     /// The last known key of the incarnation's row in `commit_count`.
     pub(super) commit_span: AtomicI64,
-    /// Whether the incarnation uses the tables of `changes.sql`.
-    pub(super) has_change_tables: bool,
     pub(super) offsets: OffsetCache,
     pub(super) reads: Connection,
     pub(super) calls: Calls,
@@ -108,8 +98,6 @@ struct Opened {
     /// For reads, heartbeats, commits and other changes.
     connections: [Connection; 4],
     calls: Calls,
-    has_commit_tables: bool,
-    has_change_tables: bool,
 }
 
 impl Session {
@@ -131,12 +119,7 @@ impl Session {
     }
 
     fn new(link: Arc<Link>, incarnation: IncarnationId, opened: Opened, login: Login) -> Arc<Self> {
-        let Opened {
-            connections: [reads, heartbeats, commits, writer],
-            calls,
-            has_commit_tables,
-            has_change_tables,
-        } = opened;
+        let Opened { connections: [reads, heartbeats, commits, writer], calls } = opened;
         let offsets = OffsetCache::new(link.offset_limits().cache_bytes);
         let (writes, jobs) = mpsc::unbounded_channel();
         let ending = login.server.closer.0.clone();
@@ -147,12 +130,9 @@ impl Session {
             this: this.clone(),
             server: login.server,
             is_crowded: AtomicBool::new(false),
-            has_chunk_tables: AtomicBool::new(false),
             heartbeats,
             commits,
-            has_commit_tables,
             commit_span: AtomicI64::new(0),
-            has_change_tables,
             offsets,
             reads,
             calls,
@@ -353,18 +333,12 @@ async fn open_connections(
     }
     prepare_tables(&reads, &schema, link.may_create).await?;
     let _ = link.schema.set(schema.clone());
-    let (has_commit_tables, has_change_tables, (), calls) = tokio::try_join!(
-        async { Ok(link.may_create && commits::prepare(&commits).await?) },
-        changes::prepare(&writes, link.may_create),
+    let ((), (), calls) = tokio::try_join!(
+        async { if link.may_create { commits::prepare(&commits).await } else { Ok(()) } },
         heartbeats.client.batch_execute("SET lock_timeout = '1s'").err_into::<Lost>(),
         Calls::listen(calls, &schema),
     )?;
-    Ok(Some(Opened {
-        connections: [reads, heartbeats, commits, writes],
-        calls,
-        has_commit_tables,
-        has_change_tables,
-    }))
+    Ok(Some(Opened { connections: [reads, heartbeats, commits, writes], calls }))
 }
 
 /// Checks that each connection has a backend of its own. A pooler either hands out the last one again, or takes them in turn.
@@ -384,12 +358,10 @@ async fn refuse_pooler(connections: &[Connection; CONNECTIONS]) -> Result<(), Lo
     ))
 }
 
-/// Creates the tables at the first start of the cluster, and checks their version.
+/// Creates the tables at the first start of the cluster, or migrates them.
 async fn prepare_tables(connection: &Connection, schema: &Schema, may_create: bool) -> Result<(), Lost> {
     let facts = "SELECT to_regclass('counter') IS NOT NULL, current_setting('server_version_num')::int,
-                        current_setting('synchronous_standby_names') <> '', current_setting('fsync')::boolean,
-                        to_regclass('share') IS NOT NULL AND to_regclass('registry') IS NOT NULL
-                            AND to_regclass('parcel') IS NOT NULL AND to_regclass('former_topic') IS NOT NULL";
+                        current_setting('synchronous_standby_names') <> '', current_setting('fsync')::boolean";
     let facts = connection.client.query_typed_one(facts, &[]).await?;
     if facts.get::<_, i32>(1) < POSTGRES_MIN {
         return Err(Lost("Ottla needs Postgres 14 or later".into()));
@@ -406,57 +378,11 @@ async fn prepare_tables(connection: &Connection, schema: &Schema, may_create: bo
         // No condition: the operator has chosen these settings, and `ottla doctor --cluster` reports them.
         WARNED.call_once(|| tracing::warn!("{risk}"));
     }
-    if !may_create && !facts.get::<_, bool>(0) {
-        return Err(Lost(format!("it has no tables of Ottla in the schema {schema}").into()));
+    if !facts.get::<_, bool>(0) {
+        if !may_create {
+            return Err(Lost(format!("it has no tables of Ottla in the schema {schema}").into()));
+        }
+        migrations::create_cluster(connection, schema).await?;
     }
-    if may_create && !facts.get::<_, bool>(4) {
-        let later = [
-            ("share", include_str!("queues.sql")),
-            ("registry", include_str!("registry.sql")),
-            ("parcel", include_str!("calls.sql")),
-            ("former_topic", include_str!("former_topic.sql")),
-        ];
-        let later = later.map(|(table, create)| {
-            format!("IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{schema}' AND tablename = '{table}') THEN {create} END IF;")
-        });
-        // Several brokers may start at once. A lock with two keys is different from each incarnation's.
-        // The next commit makes the tables durable, and its error names an absent standby.
-        let create = format!(
-            "BEGIN; SET LOCAL synchronous_commit = off; SELECT pg_advisory_xact_lock(current_setting('ottla.locks')::int, 0);
-             DO $create$ BEGIN
-                 IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = '{schema}') THEN CREATE SCHEMA \"{schema}\"; END IF;
-                 IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{schema}' AND tablename = 'counter') THEN
-                     {}
-                     INSERT INTO fact VALUES ('search_path', ''), ('allow_new_tables', ''), ('allow_change_tables', '');
-                 END IF;
-                 {}
-             END $create$; COMMIT",
-            include_str!("schema.sql"),
-            with_inherited_rights(&later.concat())
-        );
-        connection.client.batch_execute(&create).await?;
-    }
-    if may_create {
-        set_replica_identities(connection).await?;
-    }
-    let format = connection.query(&sql!("SELECT value FROM counter WHERE name = 'format'")).await?;
-    match format.first().map(|row| row.get(0)) {
-        Some(format) if FORMATS.contains(&format) => refuse_leftovers(connection).await,
-        other => Err(Lost(
-            format!("its tables have version {}, which needs a newer release", other.unwrap_or(0)).into(),
-        )),
-    }
-}
-
-/// Under a publication for all tables, Postgres refuses deletions from a table that has neither a primary key nor a replica identity.
-/// If a table is busy, a later incarnation tries again.
-async fn set_replica_identities(connection: &Connection) -> Result<(), Lost> {
-    let alter = "DO $$ DECLARE keyless regclass; BEGIN
-        SET LOCAL lock_timeout = '200ms'; SET LOCAL synchronous_commit = off;
-        FOR keyless IN SELECT oid FROM pg_class WHERE oid IN (to_regclass('member'), to_regclass('pending_offset')) AND relreplident = 'd' LOOP
-            EXECUTE format('ALTER TABLE %s REPLICA IDENTITY FULL', keyless);
-        END LOOP;
-    EXCEPTION WHEN lock_not_available OR insufficient_privilege OR disk_full THEN NULL;
-    END $$";
-    Ok(connection.client.batch_execute(alter).await?)
+    migrations::migrate(connection, schema, may_create).await
 }

@@ -23,15 +23,6 @@ use super::{
     turns::has_turn,
 };
 
-/// A query for the node ids of the brokers that know only version 1 of the tables. An import has the id -1.
-macro_rules! older_brokers {
-    () => {
-        "SELECT node FROM broker
-         WHERE node >= 0 AND NOT EXISTS (SELECT FROM counter WHERE name = 'format 2:' || node AND value = life)"
-    };
-}
-pub(super) use older_brokers;
-
 impl Postgres {
     /// The shards for new logs. Each belongs to the next broker.
     async fn next_shards(&self, count: u32) -> Result<Vec<i64>, StateStoreError> {
@@ -47,20 +38,6 @@ impl Postgres {
         );
         let former = column(&self.read(former).await?, |row| row.get(0));
         if former.is_empty() { self.next_shards(1).await } else { Ok(former) }
-    }
-
-    /// An older broker would validate nothing, and could not start again with such a setting.
-    async fn check_brokers_validate(
-        &self,
-        settings: &BTreeMap<String, String>,
-    ) -> Result<(), StateStoreError> {
-        let is_new =
-            |name: &&String| name.starts_with("confluent.") || name.starts_with("schema.validation.");
-        let Some(name) = settings.keys().find(is_new) else { return Ok(()) };
-        let older = self.read(sql!(older_brokers!())).await?;
-        older.first().map(|row| row.get::<_, i32>(0)).map_or(Ok(()), |node| {
-            Err(StateStoreError::Refused(format!("{name} needs an upgrade of broker {node}").into()))
-        })
     }
 
     async fn change_topics(&self, statements: Vec<Sql>) -> Result<Vec<Row>, StateStoreError> {
@@ -92,7 +69,6 @@ impl TopicStore for Postgres {
     }
 
     async fn create(&self, topic: NewTopic) -> Result<TopicRow, CreateTopicError> {
-        self.check_brokers_validate(&topic.settings).await?;
         let NewTopic { id, partitions, replicas, .. } = topic;
         let (names, values) = to_arrays(&topic.settings);
         let insert = sql!(
@@ -125,10 +101,9 @@ impl TopicStore for Postgres {
         let (topic_names, topic_values) = to_arrays(&topic.settings);
         let (view_names, view_values) = to_arrays(&view.settings);
         let insert = sql!(
-            concat!("INSERT INTO topic SELECT new.*, $8, value
+            "INSERT INTO topic SELECT new.*, $8, value
              FROM counter, (VALUES ($1::bytea, ($2::text[])[1], $3::bytea[], $4::bytea[]), ($5, ($2::text[])[2], $6, $7)) new
-             WHERE counter.name = 'topics' AND NOT EXISTS (SELECT FROM topic WHERE name = ANY($2) AND deleted_at IS NULL)
-             AND NOT EXISTS (", older_brokers!(), ")"),
+             WHERE counter.name = 'topics' AND NOT EXISTS (SELECT FROM topic WHERE name = ANY($2) AND deleted_at IS NULL)",
             id.clone(),
             names.clone(),
             topic_names,
@@ -138,14 +113,9 @@ impl TopicStore for Postgres {
             view_values,
             topic.replicas,
         );
-        let raise_format = sql!(
-            "UPDATE counter SET value = greatest(value, 2) WHERE name = 'format' AND EXISTS (SELECT FROM topic WHERE id = $1)",
-            id.clone()
-        );
         let outcome = sql!(
-            concat!("SELECT ARRAY(SELECT id FROM log WHERE topic = $1 ORDER BY partition), ARRAY(SELECT id FROM log WHERE topic = $2),
-             (SELECT name FROM topic WHERE name = ANY($3) AND deleted_at IS NULL ORDER BY array_position($3, name) LIMIT 1),
-             (", older_brokers!(), " LIMIT 1)"),
+            "SELECT ARRAY(SELECT id FROM log WHERE topic = $1 ORDER BY partition), ARRAY(SELECT id FROM log WHERE topic = $2),
+             (SELECT name FROM topic WHERE name = ANY($3) AND deleted_at IS NULL ORDER BY array_position($3, name) LIMIT 1)",
             id,
             view.id.0.to_vec(),
             names,
@@ -153,14 +123,13 @@ impl TopicStore for Postgres {
         let shard = self.shard_of_ordered(vec![topic.name.clone(), view.name.clone()]).await?;
         let [topic_logs, view_logs] =
             [&topic, &view].map(|new| add_logs(new.id, shard.repeat(new.partitions as usize)));
-        let rows = self.change_topics(vec![insert, topic_logs, view_logs, raise_format, outcome]).await?;
-        match rows.first().map(|row| (logs(row, 0), logs(row, 1), row.get(2), row.get(3))) {
-            Some((topic_logs, view_logs, ..)) if !topic_logs.is_empty() => {
+        let rows = self.change_topics(vec![insert, topic_logs, view_logs, outcome]).await?;
+        match rows.first().map(|row| (logs(row, 0), logs(row, 1), row.get(2))) {
+            Some((topic_logs, view_logs, _)) if !topic_logs.is_empty() => {
                 Ok([topic.into_row(topic_logs), view.into_row(view_logs)])
             }
-            Some((.., Some(name), _)) => Err(CreateTopicError::Exists(name)),
-            Some((.., Some(node))) => Err(CreateTopicError::OlderBroker(node)),
-            _ => Err(StateStoreError::Refused("the brokers have just changed".into()).into()),
+            Some((.., Some(name))) => Err(CreateTopicError::Exists(name)),
+            _ => Err(StateStoreError::Refused("the topics have just changed".into()).into()),
         }
     }
 
@@ -170,7 +139,6 @@ impl TopicStore for Postgres {
         settings: BTreeMap<String, String>,
         seen: u64,
     ) -> Result<bool, StateStoreError> {
-        self.check_brokers_validate(&settings).await?;
         let (names, values) = to_arrays(&settings);
         let update = sql!(
             concat!("UPDATE topic SET setting_names = $2, setting_values = $3, changed = (SELECT value FROM counter WHERE name = 'topics')

@@ -1,6 +1,6 @@
 //! Objects in Postgres, and their move to a bucket.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::try_join_all;
@@ -44,14 +44,15 @@ async fn every_range_has_the_bytes_of_the_last_upload() {
     }
     assert_eq!(blobs.list("o/1", None).await.unwrap(), ["o/1/a", "o/1/b"]);
     assert_eq!(blobs.list("o/1", Some("o/1/a")).await.unwrap(), ["o/1/b"]);
-    observer.sql("DELETE FROM chunk WHERE number = 1").await;
+    let table = observer.sql("SELECT chunk_table FROM blob WHERE key = 'o/1/b'").await;
+    observer.sql(&format!("DELETE FROM chunk_{table} WHERE number = 1")).await;
     assert!(blobs.get("o/1/b", 0..24_000).await.unwrap() == content(8000));
 
     // Each now needs a transaction of its own.
     observer.sql("UPDATE blob SET size = 1e9").await;
     blobs.delete(["o/1/a", "o/1/b", "o/10/a", "never"].map(Into::into).into()).await.unwrap();
     assert!(matches!(blobs.get("o/1/b", 0..1).await, Err(ObjectError::Missing(_))));
-    assert_eq!(observer.sql("SELECT count(*) FROM chunk").await, "0");
+    assert_eq!(observer.sql("SELECT count(*) FROM blob").await, "0");
 }
 
 #[tokio::test]
@@ -63,7 +64,7 @@ async fn uploads_are_durable_and_fenced_and_a_full_disk_fails_only_them() {
     let fenced = site.join(1).await;
     let full = site.join(2).await;
     let blobs = fenced.stores.blobs();
-    blobs.put("a", vec![content(9)]).await.unwrap();
+    blobs.put_expiring("a", vec![content(9)], Duration::MAX).await.unwrap();
     observer.sql("ALTER TABLE blob ADD CHECK (current_setting('synchronous_commit') = 'on') NOT VALID").await;
     blobs.put("b", vec![content(9)]).await.unwrap();
     let limit = |count: i32| format!("ALTER DATABASE {} CONNECTION LIMIT {count}", site.database);
@@ -82,10 +83,12 @@ async fn uploads_are_durable_and_fenced_and_a_full_disk_fails_only_them() {
     fenced.meta.close();
 
     let refuse = "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END';
-                  CREATE TRIGGER refuse BEFORE INSERT ON chunk FOR EACH ROW WHEN (NEW.number = 1) EXECUTE FUNCTION refuse()";
+                  CREATE TRIGGER refuse BEFORE INSERT ON chunk_1 FOR EACH ROW WHEN (NEW.number = 1) EXECUTE FUNCTION refuse()";
     observer.sql(refuse).await;
     let blobs = full.stores.blobs();
-    for result in [blobs.put("d", vec![content(9000)]).await, blobs.test("test/2").await] {
+    for result in
+        [blobs.put_expiring("d", vec![content(9000)], Duration::MAX).await, blobs.test("test/2").await]
+    {
         assert_eq!(result.unwrap_err().to_string(), "the disk of the database is full");
     }
     assert_eq!(blobs.get("a", 0..9).await.unwrap(), content(9));
@@ -139,8 +142,6 @@ async fn a_move_resumes_and_finishes_only_when_the_bucket_has_everything() {
     let await_its_end = async || observer.until(&format!("{LOCKS} AND objsubid = 2"), "0").await;
     for key in &keys[..3] {
         blobs.put(key, vec![content(20_000)]).await.unwrap();
-        // Only the first object is in the old table.
-        blobs.reclaim().await.unwrap();
     }
     // The copies in an abandoned bucket do not count for the next one.
     let abandoned = Site::new();
@@ -196,24 +197,30 @@ async fn a_full_disk_drops_the_reserve_and_gets_the_space_of_deleted_objects_bac
     let keys = Vec::from_iter((0..12).map(|it| it.to_string()));
     let bytes = content(1_000_100);
     for key in &keys {
-        blobs.put(key, vec![bytes.clone()]).await.unwrap();
+        blobs.put_expiring(key, vec![bytes.clone()], Duration::MAX).await.unwrap();
     }
     blobs.delete(keys[..9].into()).await.unwrap();
     let is_full = async || keeper.meta.roster().await.map(|_| keeper.stores.is_full()).unwrap();
     let mebibytes =
         async |table: &str| observer.sql(&format!("SELECT pg_relation_size('{table}') >> 20")).await;
     keeper.stores.keep_reserve().await.unwrap();
-    assert_eq!([mebibytes("chunk").await, mebibytes("reserve").await], ["11", "4"]);
+    assert_eq!([mebibytes("chunk_1").await, mebibytes("reserve").await], ["11", "4"]);
     observer
         .sql("CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END'")
         .await;
-    for (node, table) in (2..).zip(["chunk", "object", "dead"]) {
+    for (node, table) in (2..).zip(["chunk_1", "object", "dead"]) {
         let other = site.join(node).await;
         observer
             .sql(&format!("CREATE TRIGGER refuse BEFORE INSERT ON {table} EXECUTE FUNCTION refuse()"))
             .await;
         let error = match table {
-            "chunk" => other.stores.blobs().put("new", vec![content(9)]).await.unwrap_err().to_string(),
+            "chunk_1" => other
+                .stores
+                .blobs()
+                .put_expiring("new", vec![content(9)], Duration::MAX)
+                .await
+                .unwrap_err()
+                .to_string(),
             "object" => other.meta.commit(&[other.object(1)]).await.unwrap_err().to_string(),
             _ => other.meta.mark_dead(vec![other.id(1)]).await.unwrap_err().to_string(),
         };
@@ -223,7 +230,7 @@ async fn a_full_disk_drops_the_reserve_and_gets_the_space_of_deleted_objects_bac
         keeper.stores.keep_reserve().await.unwrap();
         assert!(!is_full().await && mebibytes("reserve").await == "4");
     }
-    assert!(mebibytes("chunk").await.parse::<u32>().unwrap() <= 5);
+    assert!(mebibytes("chunk_1").await.parse::<u32>().unwrap() <= 5);
     for key in &keys[9..] {
         assert!(blobs.get(key, 0..2_000_000).await.unwrap() == bytes);
     }

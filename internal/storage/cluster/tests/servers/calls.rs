@@ -37,7 +37,7 @@ async fn with_echo(site: &Site) -> (ClusterStorage, ClusterStorage) {
             let _ = call.answer.send(call.body);
         }
     });
-    assert!(within(PATIENCE, async || first.cluster().unwrap().answers_calls(2)).await);
+    assert!(within(PATIENCE, async || first.cluster().unwrap().is_member(2)).await);
     (first, second)
 }
 
@@ -73,11 +73,6 @@ async fn parcels_keep_their_order_and_only_large_ones_need_rows() {
     send(&first, &first, 1).await;
     expect(&first, &[1]).await;
     assert_eq!(observer.sql(ROWS).await, "0");
-
-    // An older release takes the node id.
-    observer.sql("INSERT INTO broker VALUES (5, 2, NULL, '{}', '{}', '{}', 0, 'normal')").await;
-    let brokers = first.meta.roster().await.unwrap().brokers;
-    assert_eq!(Vec::from_iter(brokers.iter().map(|row| row.answers_calls)), [true, false]);
 }
 
 #[tokio::test]

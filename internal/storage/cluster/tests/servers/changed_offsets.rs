@@ -244,28 +244,16 @@ async fn a_fenced_broker_confirms_no_repeat() {
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
-async fn a_broker_without_the_tables_reads_the_right_times_and_is_followed() {
+async fn commits_write_all_rows_while_a_broker_of_0_6_reads_no_repeats() {
     let site = Site::new();
     let observer = site.observer().await;
-    let setup = site.join(1).await;
-    commit(&setup, 0..2, 7, 1).await;
-    let old_tables = "DELETE FROM broker; DROP FUNCTION stamp_offsets CASCADE; ALTER TABLE group_offset DROP repeat_id;
-                      DELETE FROM fact WHERE name = 'allow_change_tables'; CREATE PUBLICATION copy FOR TABLE group_offset";
-    POSTGRES.sql(&site.database, old_tables);
-    let old = site.join(2).await;
-    assert_eq!(observer.sql("SELECT count(*) FROM pg_proc WHERE proname = 'stamp_offsets'").await, "0");
-    POSTGRES.sql(&site.database, "DROP PUBLICATION copy");
-    let new = site.join(3).await;
-    assert_eq!(times(&new).await, [1, 1]);
-    commit(&old, 0..1, 8, 2).await;
-    assert_eq!(times(&new).await, [2, 1]);
+    let new = site.join(1).await;
+    let _old = site.join(2).await;
+    observer.sql("DELETE FROM counter WHERE name = 'repeats:2'").await;
     for time in [3, 4] {
         commit(&new, 0..2, 8, time).await;
-        assert_eq!(times(&old).await, [time, time]);
+        assert_eq!(observer.sql(WRITTEN).await, format!("{time} {time}"));
     }
-    assert_eq!(times(&new).await, [4, 4]);
-    old.stores.delete_offsets("g", vec![rows(0..1, 0, 0)[0].key]).await.unwrap();
-    assert_eq!(times(&new).await, [4]);
     observer.sql("DELETE FROM broker WHERE node = 2").await;
     commit(&new, 0..2, 8, 5).await;
     assert_eq!((times(&new).await, observer.sql(WRITTEN).await), (vec![5, 5], "5 4".into()));

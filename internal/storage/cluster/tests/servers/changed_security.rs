@@ -99,7 +99,7 @@ async fn a_broker_reads_everything_if_a_change_is_not_listed() {
         member.stores.change_security(vec![SecurityChange::AddAcl(acl(number))]).await.unwrap()
     };
     add(1).await;
-    // Version 0.5.0 removes a permission in this way.
+    // A broker of 0.6.0 that has joined before the list existed removes a permission in this way.
     observer.sql("UPDATE counter SET value = value + 1 WHERE name = 'security'; DELETE FROM acl").await;
     assert_eq!(changes_since(&member, 0).await, None);
     add(2).await;

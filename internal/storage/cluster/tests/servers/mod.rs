@@ -1,6 +1,5 @@
 //! Tests with a real Postgres and a real S3 server. `.ci/check-cluster` installs both, and runs the tests.
 
-mod additions;
 mod balance;
 mod blobs;
 mod brokers;
@@ -16,6 +15,7 @@ mod copies;
 mod counting;
 mod distance;
 mod fence;
+mod migrations;
 mod primary;
 mod refusals;
 mod registry;

@@ -138,14 +138,11 @@ async fn an_old_snapshot_does_not_make_commits_read_more() {
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
-async fn the_statements_of_release_0_3_find_marks_and_fence_commits() {
+async fn commits_from_before_their_tables_count_and_marks_stay_in_life() {
     let site = Site::new();
     let old = site.join(1).await;
     let observer = site.observer().await;
     observer.sql("DROP TABLE commit_right, commit_count; UPDATE life SET commits = 7").await;
-    let command = Postgres::read_only(&site.url, None).unwrap().connect(IncarnationId(0)).await.unwrap();
-    assert_eq!(command.commits(old.incarnation).await, Ok(7));
-
     let new = site.join(2).await;
     assert_eq!(new.meta.commits(old.incarnation).await, Ok(7));
     new.meta.commit(&[new.object(1)]).await.unwrap();

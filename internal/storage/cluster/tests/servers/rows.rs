@@ -94,8 +94,6 @@ async fn the_roster_shows_brokers_shards_and_versions() {
         heartbeat: 1,
         condition: Condition::Stopping,
         is_connected: true,
-        answers_calls: true,
-        is_upgraded: true,
         stands_in_without_zone: true,
         together: ShardSet::EMPTY,
     };

@@ -6,9 +6,8 @@ use ottla_records::{
     TopicId,
 };
 use ottla_storage::{
-    Admission, CreateTopicError, GroupChange, GroupKind, GroupRow, GroupStore, OffsetKey, OffsetRow,
-    OffsetStore, PendingOffsets, QueueChange, QueueStore, Shard, ShareKey, ShareRow, TopicStore,
-    TransactionChange, TransactionRow, TransactionStore,
+    Admission, OffsetKey, OffsetRow, OffsetStore, PendingOffsets, Shard, TopicStore, TransactionChange,
+    TransactionRow, TransactionStore,
 };
 
 use super::site::{Member, Site, all, shards};
@@ -161,21 +160,10 @@ async fn a_deadlock_is_tried_again() {
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
-async fn an_ordered_topic_has_one_shard_and_waits_for_the_upgrade_of_all_brokers() {
+async fn an_ordered_topic_has_one_shard() {
     let site = Site::new();
     let member = site.join(1).await;
-    let _other = site.join(2).await;
-    let observer = site.observer().await;
-    let format = async || observer.sql("SELECT value FROM counter WHERE name = 'format'").await;
-    // The row is from an earlier incarnation if the broker was downgraded.
-    observer.sql("UPDATE counter SET value = value + 1 WHERE name = 'format 2:2'").await;
-    let refused = create_ordered(&member.stores, 1, 2).await.unwrap_err();
-    assert!(matches!(refused, CreateTopicError::OlderBroker(2)), "{refused}");
-    assert_eq!((member.stores.load().await.unwrap(), format().await), (vec![], "1".into()));
-
-    observer.sql("UPDATE counter SET value = value - 1 WHERE name = 'format 2:2'").await;
     let [ordered, view] = create_ordered(&member.stores, 1, 2).await.unwrap();
-    assert_eq!(format().await, "2");
     let later = site.join(3).await.stores.add_partitions(ordered.id, 5).await.unwrap().unwrap();
     let in_shards = Vec::from_iter(ordered.logs.iter().chain(&later).map(|log| Shard::of_log(*log)));
     assert_eq!(in_shards, [Shard::of_log(view.logs[0]); 5]);
@@ -184,65 +172,4 @@ async fn an_ordered_topic_has_one_shard_and_waits_for_the_upgrade_of_all_brokers
     member.stores.change_transaction(change("t", Some(Outcome::Commit), &[])).await.unwrap();
     let markers = member.meta.markers(all()).await.unwrap();
     assert_eq!(Vec::from_iter(markers.iter().map(|row| row.order_view)), [Some(view.logs[0]); 2]);
-}
-
-#[tokio::test]
-#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
-async fn a_share_group_waits_for_the_upgrade_of_all_brokers() {
-    let site = Site::new();
-    let member = site.join(1).await;
-    let _other = site.join(2).await;
-    let observer = site.observer().await;
-    let format = async || observer.sql("SELECT value FROM counter WHERE name = 'format'").await;
-    let put = async |kind: GroupKind| {
-        let id = kind.name().into();
-        let protocol_type = kind.name().into();
-        let row =
-            GroupRow { id, kind, epoch: 1, protocol_type, state: Default::default(), empty_since: None };
-        member.stores.change_groups(vec![GroupChange::PutGroup(row)]).await
-    };
-    observer.sql("UPDATE counter SET value = value + 1 WHERE name = 'format 2:2'").await;
-    put(GroupKind::Consumer).await.unwrap();
-    let refused = put(GroupKind::Share).await.unwrap_err().to_string();
-    assert!(refused.contains("needs an upgrade of broker 2"), "{refused}");
-    assert_eq!(format().await, "1");
-
-    observer.sql("UPDATE counter SET value = value - 1 WHERE name = 'format 2:2'").await;
-    put(GroupKind::Share).await.unwrap();
-    assert_eq!(format().await, "2");
-
-    let key = ShareKey {
-        group: "share".into(),
-        partition: OffsetKey { topic: TopicId::ZERO, partition: PartitionIndex(0) },
-    };
-    for version in [2, ShareRow::FORMAT_3] {
-        let key = key.clone();
-        let start = Offset(0);
-        let state = vec![version].into();
-        let row = ShareRow { key, version: 0, start, finished: 0, log: (start, start), state };
-        member.stores.change_queues(vec![QueueChange::Reset(row)]).await.unwrap();
-        assert_eq!(format().await, version.to_string());
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
-async fn schema_validation_waits_for_the_upgrade_of_all_brokers() {
-    let site = Site::new();
-    let member = site.join(1).await;
-    let _other = site.join(2).await;
-    let observer = site.observer().await;
-    observer.sql("UPDATE counter SET value = value + 1 WHERE name = 'format 2:2'").await;
-    let plain = member.stores.create(topic(1, 1)).await.unwrap();
-    let mut new = topic(2, 1);
-    new.settings.insert("confluent.value.schema.validation".into(), "true".into());
-    let change = || member.stores.set_settings(plain.id, new.settings.clone(), u64::MAX);
-    for refused in [
-        member.stores.create(new.clone()).await.unwrap_err().to_string(),
-        change().await.unwrap_err().to_string(),
-    ] {
-        assert!(refused.contains("validation needs an upgrade of broker 2"), "{refused}");
-    }
-    observer.sql("UPDATE counter SET value = value - 1 WHERE name = 'format 2:2'").await;
-    assert!(change().await.unwrap());
 }

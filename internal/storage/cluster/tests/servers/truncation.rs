@@ -36,7 +36,7 @@ fn key(number: u32) -> String {
 }
 
 impl Store {
-    async fn with_old_table() -> Self {
+    async fn new() -> Self {
         let server = PostgresServer::start();
         let site = Site::on(&server);
         let member = site.join(1).await;
@@ -44,12 +44,6 @@ impl Store {
         // Its ANALYZE holds snapshots.
         server.set("autovacuum", "off");
         Self { blobs: member.stores.blobs(), member, observer, site, server }
-    }
-
-    async fn new() -> Self {
-        let store = Self::with_old_table().await;
-        store.reclaim_until("SELECT value FROM counter WHERE name = 'format'", "3").await;
-        store
     }
 
     async fn put(&self, numbers: Range<u32>, lifetime: Duration) {
@@ -133,15 +127,11 @@ async fn space_comes_back_with_almost_no_log_and_survivors_move() {
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
 async fn one_broker_at_a_time_creates_the_tables() {
-    let store = Store::with_old_table().await;
+    let store = Store::new().await;
     let others = [store.site.join(2).await, store.site.join(3).await];
     let [second, third] = others.each_ref().map(|it| it.stores.blobs());
     tokio::try_join!(store.blobs.list("o", None), second.list("o", None), third.list("o", None)).unwrap();
-    store.observer.sql("BEGIN; SELECT pg_advisory_xact_lock(0, 0)").await;
-    assert_eq!(store.reclaim("SELECT count(*) FROM pg_tables WHERE tablename = 'chunk_1'").await, "0");
-    store.observer.sql("COMMIT").await;
-    tokio::try_join!(store.blobs.reclaim(), second.reclaim(), third.reclaim()).unwrap();
-    store.reclaim_until("SELECT value FROM counter WHERE name = 'format'", "3").await;
+    assert_eq!(store.observer.sql("SELECT count(*) FROM chunk_table").await, "129");
 }
 
 #[tokio::test]
@@ -263,25 +253,13 @@ async fn dumps_and_reads_are_whole_while_objects_come_move_and_go() {
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
-async fn the_layout_changes_after_the_last_old_broker_and_the_old_table_shrinks() {
-    let store = Store::with_old_table().await;
-    let format = "SELECT value FROM counter WHERE name = 'format'";
-    let observer = &store.observer;
-    let old = store.site.join(2).await;
-    observer.sql("DELETE FROM counter WHERE name = 'format 3:2'").await;
-    store.put(0..70, HOUR).await;
-    assert_eq!(store.reclaim(format).await, "1");
-    assert!(store.member.meta.fence(old.incarnation, 0).await.unwrap());
-    assert_eq!(store.reclaim(format).await, "1", "it may come back");
-    observer.sql("UPDATE life SET ended_at = ended_at - interval '11 minutes'").await;
-    observer.sql("BEGIN; LOCK TABLE blob, reserve IN ACCESS SHARE MODE").await;
-    assert_eq!(store.reclaim(format).await, "1", "a dump is running");
-    observer.sql("COMMIT").await;
-    store.reclaim_until(format, "3").await;
-    let late_join = "DO $$ BEGIN UPDATE peer SET life = 7 WHERE node = 2; EXCEPTION WHEN raise_exception THEN NULL; END $$;
-                     SELECT count(*) FROM peer WHERE life = 7";
-    assert_eq!(observer.sql(late_join).await, "0");
-    store.site.join(3).await;
+async fn the_old_table_shrinks() {
+    let store = Store::new().await;
+    store.put(0..70, Duration::MAX).await;
+    let to_old_table =
+        "INSERT INTO chunk SELECT * FROM chunk_1; TRUNCATE chunk_1; UPDATE blob SET chunk_table = 0;
+                        UPDATE chunk_table SET state = 'free' WHERE number = 1";
+    store.observer.sql(to_old_table).await;
 
     store.delete(0..36).await;
     store.blobs.tidy().await.unwrap();

@@ -27,7 +27,7 @@ impl Site {
         let (cluster, topic) = cluster(12).await;
         let mut site = Self { cluster, topic, brokers: BTreeMap::new(), interval, balances: true };
         for id in 1..=brokers {
-            site.start(id, true).await;
+            site.start(id).await;
         }
         sleep(INTERVAL * 2).await;
         for &log in &site.topic.logs {
@@ -36,10 +36,9 @@ impl Site {
         site
     }
 
-    async fn start(&mut self, id: i32, is_new_release: bool) {
+    async fn start(&mut self, id: i32) {
         let host = self.cluster.host();
         let options = Options { balance_interval: self.interval, balances: self.balances, ..options(id) };
-        host.set_answers_calls(is_new_release);
         self.brokers.insert(id, Broker::on(host, &self.topic, options).await.unwrap());
         self.await_owners(millis(100)).await;
     }
@@ -96,7 +95,7 @@ async fn partitions_and_shards_are_even_after_scaling() {
     site.consume(5, |_| 1).await;
     for id in [4, 0, 5] {
         let before = site.leaders();
-        site.start(id, true).await;
+        site.start(id).await;
         assert!(site.leaders().iter().zip(before).all(|(new, old)| *new == old || new.0 == id));
     }
     assert_eq!(site.led(|_| 1), [2; 6]);
@@ -127,7 +126,7 @@ async fn lasting_traffic_spreads_and_neither_bursts_nor_restarts_undo_that() {
         let before = site.leaders();
         site.stop(id).await;
         site.consume(3, weight).await;
-        site.start(id, true).await;
+        site.start(id).await;
         site.consume(9, weight).await;
         assert!(
             site.leaders().iter().zip(before).all(|(new, old)| *new == old || (new.0, old.0) == (id, id))
@@ -154,30 +153,13 @@ async fn the_planners_death_needs_no_plan_and_moves_only_its_own_shards() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_follows_a_plan_beside_an_older_broker() {
-    let owners =
-        |site: &Site| Vec::from_iter(site.brokers[&1].cluster().view().leaders.iter().map(|it| it.node));
-    let unplanned = Site::new(4, seconds(3600)).await;
-    assert_ne!(unplanned.led(|_| 1), [3; 4]);
-    let mut site = Site::new(3, INTERVAL).await;
-    site.start(4, false).await;
-    sleep(INTERVAL * 3).await;
-    assert_eq!(owners(&site), owners(&unplanned));
-    site.stop(4).await;
-    site.start(4, true).await;
-    sleep(INTERVAL * 2).await;
-    assert_eq!(site.led(|_| 1), [3; 4]);
-    site.check_records().await;
-}
-
-#[tokio::test(start_paused = true)]
 async fn other_partitions_make_space_for_the_shards_of_mqtt() {
     let mut site = Site::new(2, INTERVAL).await;
     let shards = Vec::from_iter(site.topic.logs[..4].iter().map(|log| Shard::of_log(*log)));
     site.brokers[&2].cluster().offer_together(&shards);
     sleep(INTERVAL * 2).await;
     let before = site.leaders();
-    site.start(3, true).await;
+    site.start(3).await;
     assert_eq!((&site.leaders()[..4], site.led(|_| 1)), (&before[..4], vec![4; 3]));
 }
 
@@ -186,10 +168,10 @@ async fn without_balancing_only_starts_and_stops_move_partitions() {
     let mut site = Site::new(3, INTERVAL).await;
     site.balances = false;
     site.stop(1).await;
-    site.start(1, true).await;
+    site.start(1).await;
     let first = site.leaders();
     site.consume(20, |it| if first[it].0 == 2 { 8 } else { 1 }).await;
     assert_eq!(site.leaders(), first);
-    site.start(4, true).await;
+    site.start(4).await;
     assert_eq!(site.led(|_| 1), [3; 4]);
 }

@@ -54,16 +54,11 @@ async fn calls_arrive_in_order_without_being_polled_and_answers_find_their_calle
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_missing_or_old_broker_is_not_asked() {
+async fn a_missing_broker_is_not_asked() {
     let (cluster, topic) = cluster(1).await;
     let first = Broker::start(&cluster, &topic, options(1)).await;
-    let old = cluster.host();
     assert_eq!(ask(&first, "").await, refused("it is not running"));
-    old.set_answers_calls(false);
-    let _old = Broker::on(old, &topic, options(2)).await.unwrap();
-    sleep(seconds(1)).await;
-    assert_eq!(ask(&first, "").await, refused("its release is too old"));
-    assert_eq!([1, 2, 3].map(|node| first.cluster().answers_calls(node)), [true, false, false]);
+    assert_eq!([1, 2].map(|node| first.cluster().is_member(node)), [true, false]);
 }
 
 #[tokio::test(start_paused = true)]

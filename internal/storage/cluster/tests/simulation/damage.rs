@@ -345,10 +345,7 @@ async fn a_repair_changes_nothing_when_in_doubt() {
         let refusal = repair_with(cluster.host(), Refusing(cluster.host(), prefix, error)).await.unwrap_err();
         assert!(refusal.to_string().contains(expected), "{refusal}");
     }
-    let old = cluster.host();
-    old.set_answers_calls(false);
-    let broker = Broker::on(old, &topic, options(1)).await.unwrap();
-    assert!(matches!(repair(&cluster).await, Err(RepairError::OldBroker(1))));
+    let broker = Broker::start(&cluster, &topic, options(1)).await;
     broker.storage.close().await.unwrap();
     for copy in [copy, cluster.with_database(cluster.backup())] {
         assert!(matches!(repair(&copy).await, Err(RepairError::Copy)));

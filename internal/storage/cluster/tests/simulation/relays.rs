@@ -230,16 +230,3 @@ async fn the_owner_checks_producers_and_deletions() {
     assert_eq!(delete(Some(3)).await, Err(AppendError::Misplaced { offset: Offset(3), end: Offset(2) }));
     assert_eq!([delete(Some(1)).await, delete(None).await], [Ok(Offset(1)), Ok(Offset(2))]);
 }
-
-#[tokio::test(start_paused = true)]
-async fn an_owner_that_answers_no_calls_gets_no_batches() {
-    let (cluster, topic, [relay], _) = brokers().await;
-    let host = cluster.host();
-    host.set_answers_calls(false);
-    let old = Broker::on(host, &topic, options(1)).await.unwrap();
-    sleep(seconds(5)).await;
-    assert_eq!(
-        relay.append_anywhere(old.own_log(), batch(0, LARGE)).now(),
-        Some(Err(AppendError::NotLeader))
-    );
-}

@@ -2,7 +2,7 @@
 //!
 //! The state database has a temporary name until the backup is complete.
 //!
-//! The backups of versions up to 0.3.0 have no watermarks. There, `backup.lengths` reveals a write-ahead log that was truncated
+//! Old backups have no watermarks. There, `backup.lengths` reveals a write-ahead log that was truncated
 //! later, as by an interrupted transfer. The file's first line has the CRC-32C of the checkpoint, and each other line a file of
 //! the log and its length. A broker shortens no such file before its next checkpoint. So the list holds for as long as the
 //! checkpoint is the same, and nobody has to remove it.

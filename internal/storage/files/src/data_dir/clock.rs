@@ -87,7 +87,7 @@ pub fn last_running(disk: &dyn Disk, dir: &Path) -> Option<RangeInclusive<Timest
     file.and_then(|file| file.read_at(&mut bytes, 0)).ok().and_then(|_| last_running_time(&bytes))
 }
 
-/// Releases up to 0.3.0 have stored no time.
+/// An old directory has no stored time.
 fn last_write(disk: &dyn Disk, dir: &Path) -> Option<TimestampMs> {
     let newest_in = |part: &str| {
         let names = disk.list(&dir.join(part)).ok()?;

@@ -33,7 +33,7 @@ pub struct Cleaned {
     pub time: TimestampMs,
     /// When the first of its tombstones or markers may go.
     pub horizon: Option<TimestampMs>,
-    /// Missing after a repair, and in the files of releases up to 0.3.
+    /// Missing after a repair, and in old files.
     pub digest: Option<Digest>,
 }
 

@@ -104,7 +104,7 @@ impl RecoveringLog {
                 self.state_end.0 - 1
             ));
         }
-        // A repair of 0.4.0 or earlier could leave a log start beyond the end. All records are deleted either way.
+        // An old repair may have left a log start beyond the end. All records are deleted either way.
         self.view.log_start = self.view.log_start.min(end);
         Ok(check_offsets(&self.view)?)
     }

@@ -165,7 +165,7 @@ impl ReadOnlyStateDb {
         let copy = WritableDb::of_copy(path)?.db;
         // With this journal, the copy is a single file after each commit.
         copy.pragma_update(None, "journal_mode", "DELETE").map_err(|error| StateError::of(path, &error))?;
-        // Versions up to 0.2.0 count ids from 0, and may start from this copy. Larger ids come from the clock.
+        // An old database counts ids from 0. Larger ids come from the clock.
         let later = "UPDATE meta SET value = value + ?1 WHERE key = 'next_producer_id' AND value < ?1 << 8";
         copy.execute(later, [LATER_PRODUCERS]).map_err(|error| StateError::of(path, &error))?;
         drop_deleted_rows(copy, path, commits)

@@ -51,7 +51,7 @@ pub struct StoredData {
     pub access: Option<AccessMark>,
     /// The settings that clients have changed, except those of topics.
     pub settings: BTreeMap<SettingsOwner, StoredSettings>,
-    /// The settings of the last start that decide when data is deleted. Versions up to 0.2.0 stored none.
+    /// The settings of the last start that decide when data is deleted. Old data has none.
     pub configured: Option<StoredSettings>,
     /// The producers whose last transaction is committed, although markers may be missing.
     pub committed: Vec<ProducerInstance>,

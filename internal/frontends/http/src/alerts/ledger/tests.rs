@@ -297,7 +297,6 @@ fn a_lost_observation_resolves_nothing() {
     assert_eq!(after(&failed, restarted), ["Ended task-failed a"]);
     assert_eq!(after(&stuck, restarted), ["Resolved group-stuck a"]);
     assert_eq!(after(&stuck, without_broker), ["Ended group-stuck a"]);
-    assert_eq!(after(&Finding { run: 0, ..stuck.clone() }, restarted), ["Ended group-stuck a"]);
     let too_many_notes = || Report { unknown_codes: vec!["group-stopped".into()], ..report([]) };
     assert_eq!(after(&stuck, too_many_notes), ["Ended group-stuck a"]);
     let folded = Finding { folded: 5, ..case("group-stuck", "") };

@@ -22,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// Whether this broker leads a partition, or can pass batches to its leader.
 pub(super) fn is_reachable(broker: &Broker, peers: &Peers, topic: &Topic, partition: usize) -> bool {
     let log = &topic.partitions[partition];
-    broker.ownership().leads(log) || peers.callable_leader(Shard::of_log(log.id())).is_some()
+    broker.ownership().leads(log) || peers.other_leader(Shard::of_log(log.id())).is_some()
 }
 
 /// Appends batches, and sets the outcomes of their records.
@@ -47,8 +47,6 @@ pub(super) async fn deliver(
                     Reporter::of(request).records(error.refused_for(), indexes.len(), &error);
                     Error::invalid(error)
                 })
-            } else if peers.has_older_leader(Shard::of_log(topic.partitions[*partition].id())) {
-                Err(peers.not_leader(topic, *partition))
             } else {
                 Ok(Ticket::done(Err(AppendError::NotLeader)))
             });

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use self::planner::Planner;
 use crate::{
-    assignment::targets::{Targets, all_follow_plans},
+    assignment::targets::Targets,
     format::plan::{Plan, decode_traffic, encode_traffic},
     incarnation::Incarnation,
     meta::{Lost, Meta, Roster},
@@ -89,11 +89,7 @@ async fn plan(options: &Options, incarnation: &Incarnation) -> Result<Infallible
         let _ = timeout_at(due, rosters.changed()).await;
         let roster = rosters.borrow_and_update().clone();
         let targets = Targets::of(&roster);
-        if targets.nodes.first() != Some(&me) || !all_follow_plans(&roster) {
-            // Otherwise each restart of the older broker would bring the plan back for a moment.
-            if !all_follow_plans(&roster) && !roster.plan.bytes.is_empty() {
-                meta.store_plan(roster.plan.version, Bytes::new()).await?;
-            }
+        if targets.nodes.first() != Some(&me) {
             planner = Planner::default();
             noted = None;
             due = Instant::now() + interval;

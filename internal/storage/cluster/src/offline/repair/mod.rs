@@ -62,10 +62,6 @@ pub enum RepairError {
         "another command is using the cluster, or a broker keeps its partitions. Run this command again later"
     )]
     InUse,
-    #[error(
-        "broker {0} runs a release before 0.6.0, which allows no repair while it runs. Upgrade or stop it, and run this command again"
-    )]
-    OldBroker(i32),
     /// Objects may be missing only because another copy of the database has replaced them.
     #[error(
         "this database is a backup or a copy that no broker has used yet. If the cluster should continue from it, start \
@@ -211,10 +207,6 @@ impl<'a> Repair<'a> {
             .any(|row| row.is_connected && (row.node.id < 0 || row.condition == Condition::TakingOver))
         {
             return Err(RepairError::InUse);
-        }
-        // Such a broker would keep its shards, and would tell its clients of the repair.
-        if let Some(node) = meta.brokers_without_lending().await?.first() {
-            return Err(RepairError::OldBroker(*node));
         }
         let is_copy = if self.bucket.is_database() {
             meta.has_moved().await?

@@ -1,12 +1,6 @@
 //! The statements that store, read and delete objects. They stream, so neither side holds a second copy of an object.
 
-use std::{
-    collections::VecDeque,
-    ops::Range,
-    pin::pin,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{collections::VecDeque, ops::Range, pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{TryFutureExt, TryStreamExt};
@@ -49,19 +43,14 @@ pub(super) async fn store(
     let bytes = Rope::from_iter(pieces);
     let begin = layout::begin_in_chosen(session.incarnation);
     loop {
+        let choice = layout::choose(lifetime, Table::OLD);
         // The row locks the key. The next statement then sees the chunks of any earlier attempt.
-        let (choice, row) = if session.has_chunk_tables.load(Ordering::Relaxed)
-            || layout::is_upgraded(connection).await?
-        {
-            session.has_chunk_tables.store(true, Ordering::Relaxed);
-            let row = "INSERT INTO blob (key, size, chunk_table) VALUES ($1, $2, current_setting('ottla.table')::smallint)
-                           ON CONFLICT (key) DO UPDATE SET size = $2, copied_to = NULL, chunk_table = excluded.chunk_table";
-            (layout::choose(lifetime, Table::OLD), row)
-        } else {
-            let row = "INSERT INTO blob VALUES ($1, $2) ON CONFLICT (key) DO UPDATE SET size = $2, copied_to = NULL";
-            (layout::choose_old(), row)
-        };
-        let row = sql!(row, key.clone(), bytes.len() as i64);
+        let row = sql!(
+            "INSERT INTO blob (key, size, chunk_table) VALUES ($1, $2, current_setting('ottla.table')::smallint)
+             ON CONFLICT (key) DO UPDATE SET size = $2, copied_to = NULL, chunk_table = excluded.chunk_table",
+            key.clone(),
+            bytes.len() as i64
+        );
         connection.prepare_all(vec![choice.text, row.text]).await?;
         let (chosen, stored) =
             tokio::join!(send(connection.query(&choice)), insert(connection, &begin, &row, &key, &bytes));
@@ -135,11 +124,9 @@ pub(super) async fn read(
 ) -> Result<Option<Bytes>, Failure> {
     // The snapshot keeps the chunks in their table, even if the object moves.
     let begun = send(connection.client.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ"));
-    // Tables before version 3 lack the column.
-    let find =
-        sql!("SELECT (to_jsonb(blob) ->> 'chunk_table')::smallint FROM blob WHERE key = $1", key.clone());
+    let find = sql!("SELECT chunk_table FROM blob WHERE key = $1", key.clone());
     let ((), rows) = tokio::try_join!(begun, connection.query(&find))?;
-    let table = rows.first().map(|row| row.get::<_, Option<i16>>(0).map_or(Table::OLD, Table));
+    let table = rows.first().map(|row| Table(row.get(0)));
     let found = send(async {
         let Some(table) = table else { return Ok(None) };
         read_from(connection, table, &key, range).await.map(Some)

@@ -20,10 +20,7 @@ use super::Failure;
 use crate::{
     meta::Lost,
     objects::IncarnationId,
-    postgres::{
-        additions::{Addition, with_inherited_rights},
-        connection::{Connection, Sql, durably, sql},
-    },
+    postgres::connection::{Connection, Sql, durably, sql},
 };
 
 /// How many tables there are besides the old one. The set is fixed, because a dump fails if a table disappears, and logical
@@ -37,18 +34,12 @@ const SPAN_MIN: Duration = Duration::from_secs(2);
 /// A much longer lifetime would leave the database's range of times.
 const LIFETIME_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// Whether a broker of 0.3.0 is a member, or has just left and may come back. A broker of 0.2.0 needs a bucket.
-const HAS_OLD_BROKER: &str = "EXISTS (
-    SELECT FROM counter JOIN life ON life = value
-    WHERE name LIKE 'format 2:%' AND coalesce(ended_at, now()) > now() - interval '10 minutes'
-      AND value NOT IN (SELECT value FROM counter WHERE name LIKE 'format 3:%'))";
-
 /// PL/pgSQL that returns while another broker creates tables. Two brokers may both do that while the first shard moves.
 pub(super) const UNLESS_OTHERS_CREATE: &str =
     "IF NOT pg_try_advisory_xact_lock(current_setting('ottla.locks')::int, 0) THEN RETURN; END IF;";
 
 /// An expression for the name of the table that the connection has [chosen](choose).
-pub(super) const CHOSEN: &str = "concat_ws('_', 'chunk', nullif(current_setting('ottla.table'), '0'))";
+pub(super) const CHOSEN: &str = "'chunk_' || current_setting('ottla.table')";
 /// The error of a transaction whose chosen table no longer takes objects.
 const OUTDATED_CHOICE: &str = "OT002";
 
@@ -57,7 +48,7 @@ const OUTDATED_CHOICE: &str = "OT002";
 pub(super) struct Table(pub(super) i16);
 
 impl Table {
-    /// The only table that 0.3.0 knows. It takes all objects until the others [exist](upgrade), and none afterwards.
+    /// The table `chunk`. It takes no objects, but may have some from before the others existed.
     pub(super) const OLD: Self = Self(0);
 
     pub(super) fn all() -> impl Iterator<Item = Self> {
@@ -71,51 +62,30 @@ impl fmt::Display for Table {
     }
 }
 
-pub(super) async fn is_upgraded(connection: &Connection) -> Result<bool, Failure> {
-    Ok(!connection.query(&sql!("SELECT WHERE to_regclass('chunk_table') IS NOT NULL")).await?.is_empty())
-}
-
 /// A condition that holds if a table exists. Unlike `to_regclass`, it sees the work of the last holder of an advisory lock.
-pub(super) fn exists(table: &str) -> String {
+pub(in crate::postgres) fn exists(table: &str) -> String {
     format!("EXISTS (SELECT FROM pg_tables WHERE schemaname = current_schema() AND tablename = '{table}')")
 }
 
-/// Adds the tables if that is allowed, and keeps older brokers out. Does nothing while such a broker is there, the disk is full, or a lock is busy.
-pub(super) async fn upgrade(connection: &Connection, me: IncarnationId) -> Result<(), Failure> {
-    if !Addition::Chunks.is_allowed(connection).await? {
-        return Ok(());
-    }
-    let has_tables = exists("chunk_1");
-    let is_done = exists("chunk_table");
-    // Creating the tables takes the most time, and blocks nobody. So it has a transaction of its own.
-    let create = format!(
-        "IF {has_tables} THEN RETURN; END IF;
-         FOR number IN 1..{TABLES} LOOP
+/// PL/pgSQL that creates the tables `chunk_N`.
+pub(in crate::postgres) fn create_chunk_tables() -> String {
+    format!(
+        "FOR number IN 1..{TABLES} LOOP
              EXECUTE format('CREATE TABLE chunk_%s (LIKE chunk INCLUDING STORAGE INCLUDING INDEXES)
                              WITH (autovacuum_enabled = false, vacuum_index_cleanup = on)', number);
              EXECUTE format('ALTER TABLE chunk_%s ALTER key SET STATISTICS 1, ALTER number SET STATISTICS 1,
                              ALTER bytes SET STATISTICS 0', number);
          END LOOP;"
-    );
-    // A parallel dump fails if somebody waits for an exclusive lock. The first lock detects a dump without waiting.
-    // The second one waits for brokers that are joining.
-    let switch = format!(
-        "LOCK TABLE reserve NOWAIT;
-         LOCK TABLE peer IN SHARE ROW EXCLUSIVE MODE;
-         IF {HAS_OLD_BROKER} OR NOT {has_tables} THEN RETURN; END IF;
-         {}
+    )
+}
+
+/// The statements that create `chunk_table`, and list all tables in it.
+pub(in crate::postgres) fn create_list() -> String {
+    format!(
+        "{}
          INSERT INTO chunk_table SELECT number, CASE number WHEN 0 THEN 'closed' ELSE 'free' END FROM generate_series(0, {TABLES}) number;",
         include_str!("layout.sql")
-    );
-    for step in [create, switch].map(|step| with_inherited_rights(&step)) {
-        let guarded = format!(
-            "{UNLESS_OTHERS_CREATE}
-             IF {HAS_OLD_BROKER} OR to_regclass('reserve') IS NULL OR {is_done} THEN RETURN; END IF;
-             {step}"
-        );
-        unless_locked(connection, me, &guarded).await?;
-    }
-    Ok(())
+    )
 }
 
 /// Runs PL/pgSQL behind the fence, and undoes it if a lock is busy. It holds its locks neither while it waits for this
@@ -162,11 +132,7 @@ pub(super) fn begin_in_chosen(me: IncarnationId) -> String {
     format!(
         "{}; DO $$ BEGIN
              EXECUTE format('LOCK TABLE %s IN ROW EXCLUSIVE MODE', {CHOSEN});
-             IF current_setting('ottla.table') = '0' THEN
-                 PERFORM WHERE to_regclass('chunk_table') IS NULL;
-             ELSE
-                 PERFORM FROM chunk_table WHERE number = current_setting('ottla.table')::smallint AND state IN ('open', 'closed');
-             END IF;
+             PERFORM FROM chunk_table WHERE number = current_setting('ottla.table')::smallint AND state IN ('open', 'closed');
              IF NOT FOUND THEN RAISE 'the table takes no objects' USING ERRCODE = '{OUTDATED_CHOICE}'; END IF;
          END $$",
         begin_statements(me)
@@ -212,11 +178,6 @@ pub(super) fn choose(lifetime: Duration, source: Table) -> Sql {
         SPAN_MIN.as_secs_f64(),
         source.0,
     )
-}
-
-/// Replaces [`choose`] until the tables are [upgraded](is_upgraded).
-pub(super) fn choose_old() -> Sql {
-    sql!("SELECT set_config('ottla.table', '0', false)")
 }
 
 /// Reads the answer to [`choose`].

@@ -12,7 +12,7 @@
 //! | `moving` | [`Move`]: copies them into a bucket, and switches the cluster to it |
 
 mod chunks;
-mod layout;
+pub(super) mod layout;
 mod moving;
 mod pool;
 mod reclaim;

@@ -18,13 +18,13 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{Failure, reserve};
+use super::{Failure, layout, reserve};
 use crate::{
     meta::Lost,
     postgres::{
-        additions::with_inherited_rights,
         connection::{Closer, Connection, end},
         primary,
+        rights::with_inherited_rights,
         session::{CALL_MAX, Session, too_slow},
     },
     tasks::spawn,
@@ -198,15 +198,22 @@ async fn close_idle(idle: Weak<Idle>, session: Weak<Session>) {
     }
 }
 
-/// Creates the tables if they are missing.
+/// Creates the tables if they are missing. A broker of 0.6.0 creates them in three steps, and may have done only some.
 pub(super) async fn create_tables(connection: &Connection) -> Result<(), Lost> {
+    let steps = [
+        ("blob", [include_str!("tables.sql"), &reserve::create("reserve")].concat()),
+        ("chunk_1", layout::create_chunk_tables()),
+        ("chunk_table", layout::create_list()),
+    ];
+    let steps =
+        steps.map(|(table, create)| format!("IF NOT {} THEN {create} END IF;", layout::exists(table)));
     let create = format!(
         "DO $create$ BEGIN
-             IF to_regclass('blob') IS NOT NULL THEN RETURN; END IF;
+             IF to_regclass('chunk_table') IS NOT NULL THEN RETURN; END IF;
              PERFORM pg_advisory_xact_lock(current_setting('ottla.locks')::int, 0);
-             IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = current_schema() AND tablename = 'blob') THEN {} END IF;
+             {}
          END $create$",
-        with_inherited_rights(&[include_str!("tables.sql"), &reserve::create("reserve")].concat())
+        with_inherited_rights(&steps.concat())
     );
     Ok(connection.client.batch_execute(&create).await?)
 }

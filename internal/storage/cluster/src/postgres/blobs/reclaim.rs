@@ -31,9 +31,6 @@ pub(super) async fn round(
     me: IncarnationId,
     is_full: bool,
 ) -> Result<Duration, Failure> {
-    if !layout::is_upgraded(connection).await? {
-        return layout::upgrade(connection, me).await.map(|()| PAUSE);
-    }
     let tables = usage::measure(connection).await?;
     let full_pages = usage::full_pages(&tables);
     let mut has_empty = false;

@@ -13,8 +13,8 @@ use super::{
 use crate::{
     meta::Lost,
     postgres::{
-        additions::with_inherited_rights,
         connection::{Connection, sql},
+        rights::with_inherited_rights,
         session::Session,
     },
 };
@@ -66,8 +66,7 @@ pub(super) async fn keep(session: &Arc<Session>) -> Result<(), Failure> {
             pool.call(session, CALL_BYTES, move |it| Box::pin(grow(it, wanted - reserved))).await
         }
         None => {
-            let shrunk =
-                pool.call(session, CALL_BYTES, move |it| Box::pin(make_room(it, me, wanted / 4))).await;
+            let shrunk = pool.call(session, CALL_BYTES, move |it| Box::pin(make_room(it, me))).await;
             shrunk.and(pool.call(session, CALL_BYTES, move |it| Box::pin(renew(it, wanted))).await)
         }
     }

@@ -20,12 +20,9 @@ const TRUNCATED_PAGES_MIN: i64 = 1000;
 const URGENT_PAGES_MAX: i64 = 1 << 17;
 const PAGES_MAX: i64 = 1 << 20;
 
-/// Frees space on a full disk. If only the old table exists, this many pages are enough, because new objects fill its gaps.
-pub(super) async fn make_room(connection: &Connection, me: IncarnationId, pages: i64) -> Result<(), Failure> {
+/// Frees space on a full disk.
+pub(super) async fn make_room(connection: &Connection, me: IncarnationId) -> Result<(), Failure> {
     connection.client.batch_execute("VACUUM (TRUNCATE) object").await?;
-    if !layout::is_upgraded(connection).await? {
-        return shrink(connection, me, Table::OLD, pages + TRUNCATED_PAGES_MIN).await;
-    }
     let mut tables = usage::measure(connection).await?;
     let mut left = URGENT_PAGES_MAX;
     tables.retain(|it| it.objects > 0 && it.wasted_pages() > TRUNCATED_PAGES_MIN.min(it.pages / 16));
@@ -41,9 +38,6 @@ pub(super) async fn make_room(connection: &Connection, me: IncarnationId, pages:
 /// Lets the old table shrink while its objects expire. Also erases each table every 16 hours, because its deleted
 /// records would otherwise stay in all dumps.
 pub(super) async fn tidy(connection: &Connection, me: IncarnationId) -> Result<(), Failure> {
-    if !layout::is_upgraded(connection).await? {
-        return Ok(());
-    }
     // An erasure 15 hours before the expiry finds few chunks. The table is then truncated before its next one is due.
     let due = sql!(
         "UPDATE chunk_table SET erased_at = now()

@@ -83,7 +83,7 @@ impl Default for Content {
 }
 
 impl Content {
-    /// The offset from which on all batches have their greatest timestamp in the header. Versions up to 0.2.0 did not fill it in.
+    /// The offset from which on all batches have their greatest timestamp in the header. Old batches may lack it.
     pub(crate) fn timestamps_known_from(&self) -> Offset {
         match self.epochs.iter().position(|(epoch, _)| is_from_clock(*epoch)) {
             Some(0) => Offset::ZERO,

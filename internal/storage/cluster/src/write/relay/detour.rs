@@ -102,7 +102,7 @@ impl Writer {
         let all_stop =
             || incarnation.roster.borrow().brokers.iter().all(|row| row.condition == Condition::Stopping);
         match leader.node.filter(|node| !is_held && *node != self.node) {
-            Some(owner) if may_relay && self.peers.answers_calls(owner) => Route::Relay(leader),
+            Some(owner) if may_relay && self.peers.is_member(owner) => Route::Relay(leader),
             None if moved.stalled_since.is_none_or(|it| it.elapsed() < STALL_MAX) && !all_stop() => {
                 Route::Wait
             }

@@ -43,7 +43,7 @@ impl Writer {
 
     fn relay(&self, leader: Leader, log: LogId, batch: &Produced) -> Result<Ticket, AppendError> {
         batch.check_size(self.limits.pending)?;
-        let is_peer = |node: &i32| *node != self.node && self.peers.answers_calls(*node);
+        let is_peer = |node: &i32| *node != self.node && self.peers.is_member(*node);
         let owner = leader.node.filter(is_peer).ok_or(AppendError::NotLeader)?;
         self.state.relay((owner, leader.epoch), log, batch, &self.capacity())
     }

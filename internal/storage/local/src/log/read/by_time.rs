@@ -9,7 +9,7 @@
 //! searched, and its indexes are rebuilt. A search checks every batch that it passes, and fails if a damaged one may hide
 //! the answer.
 //!
-//! Versions up to 0.2.0 stored batches whose header [lacks the greatest timestamp](BatchHeader::lacks_max_timestamp). The time
+//! Old logs may have batches whose header [lacks the greatest timestamp](BatchHeader::lacks_max_timestamp). The time
 //! index ignores them. So a search reads on from the last entry before the wanted time, in each segment that was written since.
 //!
 //! A search skips closed segments by their [cached times](super::cached_times), without opening their files.
