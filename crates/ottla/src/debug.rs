@@ -15,6 +15,7 @@ use ottla_server::{
     http,
     listen::dialled,
 };
+use ottla_text::amounts;
 use serde_json::Value;
 
 use crate::{args::MemoryArgs, own_broker};
@@ -130,9 +131,5 @@ fn render(report: &Value) -> String {
 }
 
 fn size(bytes: &Value) -> String {
-    match bytes.as_u64() {
-        None => "-".into(),
-        Some(bytes) if bytes < 1 << 20 => format!("{} KiB", bytes.div_ceil(1024)),
-        Some(bytes) => format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20)),
-    }
+    bytes.as_u64().map_or_else(|| "-".into(), amounts::size)
 }

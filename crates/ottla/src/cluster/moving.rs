@@ -5,11 +5,12 @@ use std::process::ExitCode;
 use ottla_cli::terminal::quoted;
 use ottla_storage::{Clock, SystemClock, SystemRandom};
 use ottla_storage_cluster::{JoinError, Move, objects::ObjectError};
+use ottla_text::amounts::counted;
 use tokio::runtime::Builder;
 
 use super::{
     BUCKET, Config, ServeError,
-    import::{PROGRESS_INTERVAL, UNUSABLE, counted, say},
+    import::{PROGRESS_INTERVAL, UNUSABLE, say},
 };
 
 /// Copies the records. Succeeds only if the cluster then uses the bucket.

@@ -60,7 +60,7 @@ fn doctor_shows_a_cause_that_it_does_not_know_with_its_age_and_its_gaps() {
     shell.check(
         &FINDINGS.replace("doctor", &format!("doctor -b {address}")),
         &format!(
-            "conditions|finding|new|broker 0|it fails (first seen 2 min ago, last 1 min ago)|\
+            "conditions|finding|new|broker 0|it fails (first seen 2 min ago, last 60 s ago)|\
              ottla group describe -b {address} -- '-it'\\''s'\n[exit 6]"
         ),
     );

@@ -1,11 +1,6 @@
 //! Writes the commands that the broker suggests to its operator.
 
-/// Quotes one word for a POSIX shell.
-pub fn quoted(word: &str) -> String {
-    let is_plain =
-        !word.is_empty() && word.chars().all(|it| it.is_ascii_alphanumeric() || "._-:,/@+".contains(it));
-    if is_plain { word.into() } else { format!("'{}'", word.replace('\'', r"'\''")) }
-}
+pub use ottla_text::shell::quoted;
 
 /// The command `words` with `name` as its last argument. `None` if the name is not safe to paste into a terminal.
 pub fn command(words: &str, name: &str) -> Option<String> {

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use strsim::osa_distance;
+use ottla_text::spelling::nearest;
 use thiserror::Error;
 
 use crate::{
@@ -141,22 +141,6 @@ impl SettingError {
         };
         Self::Unknown { name: name.into(), scope, nearest: nearest.map(String::from) }
     }
-}
-
-/// Finds the candidate that `name` is probably a misspelling of. At most a third of its letters may be wrong,
-/// missing, added or swapped with a neighbour.
-pub fn nearest<'a>(name: &str, candidates: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
-    // No setting's name is longer than 64 bytes, but a client can send a name as long as a request.
-    if name.len() > 96 {
-        return None;
-    }
-    let name = name.trim().to_ascii_lowercase();
-    let allowed = (name.len() / 3).max(1);
-    let distances = candidates.into_iter().map(|candidate| (osa_distance(&name, candidate), candidate));
-    distances
-        .filter(|(distance, _)| *distance <= allowed)
-        .min_by_key(|(distance, _)| *distance)
-        .map(|it| it.1)
 }
 
 /// Finds the topic setting with this name, or the one that gets its default from the broker setting with this name.

@@ -59,12 +59,13 @@ pub use describe::{
     describe_topic, describe_topic_with,
 };
 pub use disk_threads::DiskThreads;
-pub use error::{Scope, SettingError, nearest};
+pub use error::{Scope, SettingError};
 pub use group::{OwnGroupSettings, QueueSettings};
 pub use http::HttpSettings;
 pub use isolation::Isolation;
 pub use mqtt::MqttSettings;
 pub use ottla_budget::{BUDGET_BYTES_MIN, MemoryPlan as MemoryShares};
+pub use ottla_text::spelling::nearest;
 pub use queues::{
     DEAD_LETTERS_ENABLE, DEAD_LETTERS_TOPIC, DELIVERY_PAUSED, LETTER_GROUP, LETTER_SOURCES,
     LETTER_TOPICS_MAX, QueueLimits, SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, WAIT_FOR_GROUPS,

@@ -10,6 +10,8 @@ use std::{
     num::IntErrorKind,
 };
 
+use ottla_text::units;
+
 use crate::{StartRule, names::validate, zone_networks::ZoneNetworks};
 
 const MIB: i64 = 1 << 20;
@@ -81,7 +83,7 @@ impl Kind {
                 _ => Err("must be a number".into()),
             },
             Self::List => parse_list(text),
-            Self::Size => parse_size(text),
+            Self::Size => units::size(text).map(Value::Number),
         }
     }
 }
@@ -310,21 +312,6 @@ fn parse_list(text: &str) -> Result<Value, String> {
     Ok(Value::List(elements().filter(|element| seen.insert(*element)).map(String::from).collect()))
 }
 
-fn parse_size(text: &str) -> Result<Value, String> {
-    let unit_at = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(unit_at);
-    let shift = match unit.trim_start().to_ascii_lowercase().as_str() {
-        "" => Some(0),
-        "kib" => Some(10),
-        "mib" => Some(20),
-        "gib" => Some(30),
-        "tib" => Some(40),
-        _ => None,
-    };
-    let bytes = shift.and_then(|shift| number.parse::<i64>().ok()?.checked_mul(1 << shift));
-    bytes.map(Value::Number).ok_or_else(|| "must be a size, as in 268435456, 256MiB or 1GiB".into())
-}
-
 /// Reads pairs of an address and a number. Returns `None` if any of them is invalid.
 pub(crate) fn count_by_address(text: &str) -> Option<BTreeMap<IpAddr, u32>> {
     let pairs = text.split(',').map(str::trim).filter(|pair| !pair.is_empty());
@@ -394,7 +381,8 @@ mod tests {
             (Kind::Size, "256MiB", "268435456"),
             (Kind::Size, "1 gib", "1073741824"),
             (Kind::Size, "4096", "4096"),
-            (Kind::Size, "256MB", "must be a size, as in 268435456, 256MiB or 1GiB"),
+            (Kind::Size, "256MB", "268435456"),
+            (Kind::Size, "1.5", "must be a size, as in 268435456, 256MiB or 1GiB"),
             (Kind::Size, "MiB", "must be a size, as in 268435456, 256MiB or 1GiB"),
             (Kind::Size, "9223372036854775807KiB", "must be a size, as in 268435456, 256MiB or 1GiB"),
             (Kind::Size, "-1", "must be a size, as in 268435456, 256MiB or 1GiB"),

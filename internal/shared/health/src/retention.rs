@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use ottla_text::amounts;
+
 use crate::deletion::{Contents, Loss, Partition, count, share};
 
 pub const WAIT_FOR_QUEUES: &str = "retention.wait.for.queues";
@@ -10,9 +12,6 @@ pub const WAIT_FOR_GROUPS: &str = "retention.wait.for.groups";
 pub const PAUSED: &str = "log.retention.paused";
 
 const DEFAULT_CHECK_INTERVAL: Duration = Duration::from_mins(5);
-const TIME_UNITS: [(u64, &str); 5] =
-    [(86_400_000, "day"), (3_600_000, "hour"), (60_000, "minute"), (1000, "second"), (1, "millisecond")];
-const SIZE_UNITS: [(u64, &str); 4] = [(1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB"), (1, "byte")];
 
 /// The settings that decide which records a topic keeps.
 #[derive(Clone, Debug)]
@@ -96,7 +95,7 @@ impl Shrinking {
         }
         let lost = |end: &dyn Fn(&Partition) -> Option<i64>| Some(count(&contents.cuts(end)?)).zip(all);
         let interval = check_interval.and_then(|it| u64::try_from(it.as_millis()).ok());
-        let within = interval.map(|ms| format!(", within {}", in_words(ms, &TIME_UNITS))).unwrap_or_default();
+        let within = interval.map(|ms| format!(", within {}", amounts::time_setting(ms))).unwrap_or_default();
         let mut sentences = Vec::new();
         if let Some(limit) = self.age_ms
             && let Some(amount) = amount(lost(&|it| Some(end_by_age(it))), "up to")
@@ -104,7 +103,7 @@ impl Shrinking {
             sentences.push(format!(
                 "retention.ms={limit} means {}. Topic {topic} loses {amount}. The broker starts to delete them at its next check{within}. \
                  Those that share a segment with newer records can stay for another day, or until the newer ones expire.",
-                in_words(limit, &TIME_UNITS)
+                amounts::time_setting(limit)
             ));
         }
         if let Some(limit) = self.bytes
@@ -114,7 +113,7 @@ impl Shrinking {
                 "retention.bytes={limit} means {} a partition. Topic {topic} loses {amount}. They go only in whole, closed segments, \
                  from the broker's next check on{within}. A small partition can keep them all until its segment has reached \
                  segment.bytes or segment.ms.",
-                in_words(limit, &SIZE_UNITS)
+                amounts::size(limit)
             ));
         }
         if self.compacts {
@@ -202,14 +201,6 @@ fn amount(lost: Option<(u64, u64)>, precision: &str) -> Option<String> {
     }
 }
 
-/// An amount in the largest unit that it reaches, with at most one decimal.
-fn in_words(amount: u64, units: &[(u64, &str)]) -> String {
-    let (size, unit) = units.iter().find(|(size, _)| amount >= *size).unwrap_or(&units[units.len() - 1]);
-    let count = (amount as f64 / *size as f64 * 10.0).round() / 10.0;
-    let plural = if count == 1.0 || unit.ends_with('B') { "" } else { "s" };
-    format!("{count} {unit}{plural}")
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -243,7 +234,7 @@ mod tests {
             (
                 "retention.bytes=524288",
                 FILLED,
-                "512 KiB a partition. Topic orders loses about 800 of its 1200 records.",
+                "512.0 KiB a partition. Topic orders loses about 800 of its 1200 records.",
             ),
             ("retention.bytes=1", Partition { bytes: None, ..FILLED }, "loses an unknown number of records."),
         ] {

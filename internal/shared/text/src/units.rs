@@ -1,7 +1,7 @@
 //! Converts values with units, such as `7d` and `1GiB`, to the plain numbers that Kafka's settings take.
 //!
 //! The name of a setting tells its unit, so this also works for the settings of a cluster that is not Ottla.
-//! Files, commands and the HTTP API use this module. Kafka's protocol takes no units.
+//! Files, commands and the HTTP API use this module. Kafka's protocol takes units only for some of Ottla's own sizes.
 
 use std::{borrow::Cow, time::Duration};
 
@@ -68,9 +68,13 @@ fn time(text: &str, unit: Duration, unit_name: &str, is_retention: bool) -> Resu
 }
 
 /// Reads a number of bytes. All units are powers of 1024, as in Docker and Postgres. A fraction of a byte is dropped.
-fn size(text: &str) -> Result<i64, String> {
+///
+/// # Errors
+/// Describes a valid size.
+pub fn size(text: &str) -> Result<i64, String> {
     let bytes = || {
-        let (number, unit) = text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != '.')?);
+        let (number, unit) =
+            text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != '.').unwrap_or(text.len()));
         let unit = unit.trim_start().to_ascii_lowercase();
         let prefix = unit.strip_suffix('b').unwrap_or(&unit);
         let power = ["", "k", "m", "g", "t"].iter().position(|it| *it == prefix);
@@ -78,7 +82,7 @@ fn size(text: &str) -> Result<i64, String> {
             power.or_else(|| Some(1 + ["ki", "mi", "gi", "ti"].iter().position(|it| *it == prefix)?))?;
         let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
         // In many countries, 1.500 means fifteen hundred.
-        if whole.is_empty() || decimals.len() > 2 {
+        if whole.is_empty() || decimals.len() > 2 || (unit.is_empty() && number.contains('.')) {
             return None;
         }
         let scaled = format!("{whole}{decimals}").parse::<i128>().ok()?.checked_mul(1 << (10 * power))?;

@@ -7,6 +7,7 @@ use ottla_client::{
     admin::{ConfigResource, TopicDescription},
     consumer::StartAt,
 };
+use ottla_text::spelling;
 
 use crate::failure::{Exit, Failure, Result};
 
@@ -144,16 +145,10 @@ pub async fn queue(admin: &Admin, name: &str) -> Result<Vec<String>> {
 
 /// Asks whether the user meant the nearest of the known names, if one is near.
 pub fn suggestion(name: &str, known: impl IntoIterator<Item = impl AsRef<str>>) -> Option<String> {
-    // The distance takes quadratic time, and nobody types longer names.
-    const NAME_BYTES_MAX: usize = 255;
-    let lower = Some(name.to_lowercase()).filter(|it| it.len() <= NAME_BYTES_MAX)?;
-    let edits_max = name.len().div_ceil(4).min(3);
-    let (edits, nearest) = known
-        .into_iter()
-        .filter(|it| it.as_ref() != name && it.as_ref().len().abs_diff(name.len()) <= edits_max)
-        .map(|it| (strsim::osa_distance(&lower, &it.as_ref().to_lowercase()), it))
-        .min_by_key(|(edits, _)| *edits)?;
-    (edits <= edits_max).then(|| format!("Did you mean {}?", nearest.as_ref()))
+    let others = known.into_iter().filter(|it| it.as_ref() != name);
+    // Users' names often differ in only one word, so few edits count as a misspelling.
+    let nearest = spelling::nearest_within(name, others, name.len().div_ceil(4).min(3))?;
+    Some(format!("Did you mean {}?", nearest.as_ref()))
 }
 
 /// The names in their order, without repetitions.

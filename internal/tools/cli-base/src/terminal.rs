@@ -11,17 +11,14 @@ use std::{
     time::Duration,
 };
 
+pub use ottla_text::shell::{is_unsafe, quoted};
+
 use crate::failure::{Exit, Failure, Result};
 
 /// Whether the last line of the terminal is a progress line.
 static PROGRESS_IS_SHOWN: AtomicBool = AtomicBool::new(false);
 /// Whether the command reports its progress itself.
 static HAS_OWN_PROGRESS: AtomicBool = AtomicBool::new(false);
-
-/// Whether a character can control a terminal, or reverse the text after it.
-pub fn is_unsafe(char: char) -> bool {
-    char.is_control() || matches!(char, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
 
 /// Replaces unsafe characters with escapes such as `\n` and `\u{1b}`.
 pub fn escaped(text: &str) -> Cow<'_, str> {
@@ -42,15 +39,6 @@ fn replace_unsafe(text: &str, escape: impl Fn(char) -> String) -> Cow<'_, str> {
         if is_unsafe(char) { safe.push_str(&escape(char)) } else { safe.push(char) }
     }
     safe.into()
-}
-
-/// Quotes one word of a suggested shell command.
-pub fn quoted(word: &str) -> Cow<'_, str> {
-    let is_plain = |char: char| char.is_ascii_alphanumeric() || "._-:,/@+".contains(char);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.into();
-    }
-    format!("'{}'", word.replace('\'', r"'\''")).into()
 }
 
 /// How text is highlighted. The values are ANSI codes.
@@ -210,14 +198,5 @@ mod tests {
         let json = serde_json::to_string(text).unwrap();
         assert!(!escaped_json(&json).contains(is_unsafe));
         assert_eq!(serde_json::from_str::<String>(&escaped_json(&json)).unwrap(), text);
-    }
-
-    #[test]
-    fn a_shell_reads_a_quoted_word_back() {
-        for word in ["orders", "", "a b", "it's $HOME `id` \"x\" \\ *", "~"] {
-            let script = format!("printf '<%s>' {}", quoted(word));
-            let output = std::process::Command::new("sh").args(["-c", &script]).output().unwrap();
-            assert_eq!(output.stdout, format!("<{word}>").as_bytes());
-        }
     }
 }

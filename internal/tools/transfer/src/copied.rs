@@ -16,12 +16,8 @@ pub(crate) struct Copied {
 
 impl Copied {
     pub(crate) fn add(&mut self, job: &Job<'_>, name: &str, id: TopicId, logs: Vec<WrittenLog>) {
-        let bytes = logs.iter().map(|log| log.bytes).sum();
-        (job.print)(&format!(
-            "{name}: {}, {}",
-            counted(logs.len() as u64, "partition"),
-            counted(bytes, "byte")
-        ));
+        let bytes: u64 = logs.iter().map(|log| log.bytes).sum();
+        (job.print)(&format!("{name}: {}, {}", counted(logs.len(), "partition"), counted(bytes, "byte")));
         self.summary.topics += 1;
         self.summary.bytes += bytes;
         self.topics.insert(id, logs);

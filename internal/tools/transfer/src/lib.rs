@@ -22,6 +22,7 @@ use ottla_storage_tools::{
     offline::{IMPORT_FOLDER, failed},
     private_file,
 };
+use ottla_text::amounts::counted;
 
 use crate::error::Result;
 
@@ -91,10 +92,6 @@ impl fmt::Display for Summary {
             counted(self.acls, "ACL"),
         )
     }
-}
-
-fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Checks that `target`, which may be missing, does not lie in `source`. It may be the [`IMPORT_FOLDER`] of Kafka's directory.

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, path::Path};
 use ottla_engine::settings::SCHEDULE_TARGET;
 use ottla_storage::ShareRow;
 use ottla_storage_tools::offline::{OfflineError, StoredData};
+use ottla_text::shell::quoted;
 
 use crate::{Job, Result, copied::Copied, counted, write_file};
 
@@ -111,27 +112,4 @@ fn starts(source: &StoredData, copied: &Copied, rows: &[ShareRow]) -> (String, u
         }
     }
     (lines, finished)
-}
-
-/// One word for bash. Clients choose the ids of groups, so control characters must not reach the terminal.
-fn quoted(word: &str) -> String {
-    if word.chars().all(|it| it.is_ascii_alphanumeric() || "._-/".contains(it)) {
-        return word.into();
-    }
-    let escape = |it: char| match it {
-        '\\' | '\'' => format!("\\{it}"),
-        _ if it.is_control() => format!("\\u{:04x}", u32::from(it)),
-        _ => it.to_string(),
-    };
-    format!("$'{}'", String::from_iter(word.chars().map(escape)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::quoted;
-
-    #[test]
-    fn an_id_stays_one_word() {
-        assert_eq!(["a.b", "it's $a\\\n"].map(quoted), ["a.b", r"$'it\'s $a\\\u000a'"]);
-    }
 }

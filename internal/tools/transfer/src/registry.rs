@@ -102,7 +102,7 @@ impl StoredRegistry {
 
     pub(crate) fn note_exported(&self, job: &Job<'_>) {
         let topic = &self.topic;
-        let versions = counted(self.versions.len() as u64, "version");
+        let versions = counted(self.versions.len(), "version");
         job.note(&format!("{topic} has the schema registry, with {versions}. Start Confluent's registry or Karapace to serve it"));
         let exported = self.versions.values().map(|it| it.id).max().unwrap_or(0);
         if exported < self.highest_id {

@@ -139,7 +139,7 @@ pub(crate) fn note_default_retention(job: &Job<'_>, topics: &mut dyn Iterator<It
         job.note(&format!(
             "the new broker's retention, by default 7 days, deletes records in {} without {RETENTION}. If the old broker's configuration \
              had log.retention.* or log.cleanup.policy, set the same before the first start",
-            crate::counted(count as u64, "topic")
+            crate::counted(count, "topic")
         ));
     }
 }

@@ -35,6 +35,7 @@ use std::{
 };
 
 use ottla_server::config::{Conversion, Flags, Machine};
+use ottla_text::amounts::counted;
 
 use self::{check::Verdict, copier::Target, old_broker::OldBroker};
 use super::{ServeError, expect_cluster};
@@ -88,10 +89,6 @@ fn finish(target: Target, old: &OldBroker<'_>) -> Result {
 fn finish_again(old: &OldBroker<'_>) -> Result {
     say(&format!("An earlier run has imported all of {}, so nothing was copied.", old.dir.display()));
     old.retire()
-}
-
-pub(super) fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Prints a line. A closed pipe must not interrupt the work.

@@ -5,6 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use ottla_health::CaseSize;
 use ottla_security::ResourceKind;
 use ottla_storage::conditions::{Case, Cause, CommandKind, Condition, Fingerprint, Named, OpenCase};
+use ottla_text::amounts::{counted, time_span};
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
@@ -167,9 +168,8 @@ fn is_visible(name: &Named, sees: &dyn Fn(ResourceKind, &str) -> bool) -> bool {
 fn folded(cause: &Cause, hidden: &[Case], dir: &str) -> Option<ShownCase> {
     let mut unnamed = Case::of_broker(&"");
     unnamed.argument = hidden.first()?.argument.as_ref().map(|_| "NAME".into());
-    let noun = if hidden.len() == 1 { "case" } else { "cases" };
     Some(ShownCase {
-        subject: format!("{} hidden {noun}", hidden.len()),
+        subject: counted(hidden.len(), "hidden case"),
         detail: "this user may not describe the topic, group or transactional id".into(),
         command: CommandLine::of(cause, &unnamed, dir),
         labels: Vec::new(),
@@ -179,12 +179,11 @@ fn folded(cause: &Cause, hidden: &[Case], dir: &str) -> Option<ShownCase> {
 }
 
 fn age(cause: &Cause, open: &OpenCase, now: Duration) -> String {
-    let [first, last] =
-        [open.began, open.last_raised].map(|at| match now.saturating_sub(at).as_secs() / 60 {
-            0 => None,
-            minutes @ ..120 => Some(format!("{minutes} min ago")),
-            minutes => Some(format!("{} h ago", minutes / 60)),
-        });
+    let [first, last] = [open.began, open.last_raised].map(|at| {
+        // With whole minutes, the text does not change every second.
+        let minutes = now.saturating_sub(at).as_secs() / 60;
+        (minutes > 0).then(|| format!("{} ago", time_span(minutes as i64 * 60_000)))
+    });
     // Only a case that ends by time may already be over.
     match (first, cause.ends_after.and(last)) {
         (Some(first), Some(last)) if first != last => format!(" (first seen {first}, last {last})"),

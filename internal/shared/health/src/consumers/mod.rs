@@ -14,6 +14,8 @@ mod habit;
 mod risk;
 mod wait;
 
+pub use ottla_text::amounts::time_span;
+
 pub use self::{
     causes::{
         EARLIER_LOSSES, GROUP_FALLS_BEHIND, GROUP_STOPPED, GROUP_STUCK, LAG_EXPLAINED, OFFSETS_EXPIRED,
@@ -29,13 +31,3 @@ const HOUR: i64 = 60 * MINUTE;
 pub const DAY_MS: i64 = 24 * HOUR;
 /// A loss or a stopped group is a warning for this long. A daily check still sees it.
 pub const WARNING_MS: i64 = 25 * HOUR;
-
-/// A time for people, rounded down.
-pub fn time_span(ms: i64) -> String {
-    match ms.max(0) {
-        ms if ms < 2 * MINUTE => format!("{} s", ms / 1000),
-        ms if ms < 2 * HOUR => format!("{} min", ms / MINUTE),
-        ms if ms < 3 * DAY_MS => format!("{} h", ms / HOUR),
-        ms => format!("{} days", ms / DAY_MS),
-    }
-}

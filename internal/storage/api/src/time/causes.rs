@@ -1,6 +1,8 @@
 //! The conditions of the clock.
 
-use super::timeline::{DAY, Doubts, HOUR, MINUTE};
+use ottla_health::consumers::time_span;
+
+use super::timeline::Doubts;
 use crate::conditions::{Case, Cause, Command, Conditions, Severity};
 
 const FIX: &str = "Correct a wrong clock. Confirm only a right one, with \
@@ -58,11 +60,7 @@ pub(super) fn report(conditions: &Conditions, doubts: &Doubts) {
         (&BEHIND, doubts.behind, "it is", "before the last known time"),
         (&DIFFERS, doubts.ahead_of_database.abs(), "the broker is", side),
     ] {
-        let (unit, name) = [(DAY, "days"), (HOUR, "hours")]
-            .into_iter()
-            .find(|it| size >= 2 * it.0)
-            .unwrap_or((MINUTE, "minutes"));
-        let detail = format!("{before} {} {name} {after}", (size + unit / 2) / unit);
+        let detail = format!("{before} {} {after}", time_span(size));
         conditions.set(cause, Vec::from_iter((size > 0).then(|| Case::of_broker(&detail))));
     }
 }

@@ -14,6 +14,7 @@ use ottla_storage_local::{
     catalog::{Catalog, ObjectId},
 };
 use ottla_storage_state::{AdoptingDb, ReadOnlyStateDb};
+use ottla_text::amounts::counted;
 
 use super::{
     download::each_piece,
@@ -184,9 +185,8 @@ impl<'a> BucketCheck<'a> {
 impl fmt::Display for Checked {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { problems, moments, times, topics, offsets, bytes, is_encrypted } = *self;
-        let counted = |count: u64, noun: &str| format!("{count} {noun}{}", if count == 1 { "" } else { "s" });
         if let Some((_, last)) = times {
-            let topics = counted(topics as u64, "topic");
+            let topics = counted(topics, "topic");
             let records = counted(offsets, "record");
             writeln!(
                 f,

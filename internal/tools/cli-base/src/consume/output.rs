@@ -13,6 +13,7 @@ use std::{
 
 use ottla_client::consumer::Record;
 use ottla_search::{Query, export};
+use ottla_text::amounts::counted;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use super::{
@@ -122,7 +123,7 @@ impl<'a> Output<'a> {
 
     /// The count, for people.
     pub fn summary(&self) -> String {
-        let read = format!("Read {} record{}", self.read, if self.read == 1 { "" } else { "s" });
+        let read = format!("Read {}", counted(self.read, "record"));
         if self.query.is_empty() { read } else { format!("{read}, and found {}", self.count) }
     }
 

@@ -13,6 +13,7 @@ use ottla_client::{
     Error, ErrorKind, Kafka, Producer, Record, Written,
     producer::{ProducerBuilder, Rejected, Transaction},
 };
+use ottla_text::amounts::counted;
 
 use super::mistakes;
 use crate::{
@@ -203,8 +204,7 @@ impl Outcomes {
         context.print_changes(
             &Table::of(columns, [row![topic, written, not_written, maybe_written]]),
             |row| {
-                let mut text =
-                    format!("Wrote {written} record{} to {}", if written == 1 { "" } else { "s" }, row[0]);
+                let mut text = format!("Wrote {} to {}", counted(written, "record"), row[0]);
                 for (count, outcome) in
                     [(not_written, "not written"), (maybe_written, "maybe written (sent, but not confirmed)")]
                 {

@@ -1,6 +1,7 @@
 //! The doctor's report, and its three formats. The form for people shortens long lists; the others are complete.
 
 use ottla_health::{Cause, Severity, disk::DISK_ALMOST_FULL};
+pub use ottla_text::amounts::counted;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -248,12 +249,6 @@ impl Report {
         };
         format!("{text}\n{}\n", self.status.styled(&verdict))
     }
-}
-
-/// A number with its noun, such as `2 topics`.
-pub fn counted(count: impl ToString, noun: &str) -> String {
-    let count = count.to_string();
-    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
 impl Finding {

@@ -8,6 +8,7 @@ mod settings;
 mod show;
 
 use ottla_cli_base::registry::BrokerRegistry;
+use ottla_text::amounts::counted;
 
 use crate::{context::Context, failure::Result};
 
@@ -54,8 +55,4 @@ fn subject(text: &str) -> Result<String, &'static str> {
 fn version(text: &str) -> Result<String, &'static str> {
     let is_valid = text == "latest" || text.parse().is_ok_and(|it: i32| it > 0);
     if is_valid { Ok(text.into()) } else { Err("write a number from 1, or latest") }
-}
-
-fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }

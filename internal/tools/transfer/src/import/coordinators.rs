@@ -69,7 +69,7 @@ impl<'a> Coordinators<'a> {
         self.cluster.lose(format!(
             "the import cannot copy {}, such as {first:?}. A share group skips its waiting jobs unless you set its offsets \
              before its members start, so save them and its settings while Kafka runs",
-            counted(groups.len() as u64, "share group")
+            counted(groups.len(), "share group")
         ))
     }
 

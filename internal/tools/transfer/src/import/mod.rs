@@ -243,7 +243,7 @@ impl Import<'_> {
         }
         self.state.next_producer_id = next;
         if let Some(id) = in_use.first() {
-            let count = counted(in_use.len() as u64, "transactional id");
+            let count = counted(in_use.len(), "transactional id");
             self.job.note(&format!("the data directory keeps its own state of {count}, such as {id:?}"));
         }
         Ok(())

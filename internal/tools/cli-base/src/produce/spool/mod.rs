@@ -30,6 +30,7 @@ use std::{
 };
 
 use ottla_client::producer::partitioner::KeyHash;
+use ottla_text::amounts::counted;
 use rustix::process::Signal;
 use tokio::{
     signal::unix::{SignalKind, signal},
@@ -188,7 +189,7 @@ pub async fn run(directory: &Path, flags: &Flags, context: &Context) -> Result {
         [row![&*flags.topic, written, dropped, left]],
     );
     context.print_changes(&table, |row| {
-        let mut text = format!("Wrote {written} record{} to {}", if written == 1 { "" } else { "s" }, row[0]);
+        let mut text = format!("Wrote {} to {}", counted(written, "record"), row[0]);
         text.extend((dropped > 0).then(|| format!("; {dropped} dropped")));
         text.extend((left > 0).then(|| format!("; the spool keeps {left} bytes for the next start")));
         text + "."

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ottla_health::transaction::{AGE_MAX, TRANSACTION_LONG};
+use ottla_text::amounts::time_span;
 
 use super::Commands;
 use crate::doctor::{
@@ -88,10 +89,9 @@ fn backup(Backup { lag_ms, check_age_ms, download_bytes }: &Backup, id: i32) -> 
         Some(lag) => format!("the backup is {} s behind", lag.div_ceil(1000)),
     };
     let age = check_age_ms.map(Duration::from_millis);
-    let checked = match age.map(|it| it.as_secs() / 60) {
+    let checked = match check_age_ms {
         None => "the backup is not checked yet".into(),
-        Some(minutes @ ..120) => format!("the daily check last succeeded {minutes} min ago"),
-        Some(minutes) => format!("the daily check last succeeded {} h ago", minutes / 60),
+        Some(ms) => format!("the daily check last succeeded {} ago", time_span(*ms as i64)),
     };
     let summary = format!("{copy}; {checked}");
     let is_known = lag_ms.is_some() && age.is_some();
@@ -176,7 +176,7 @@ mod tests {
         };
         for (age, status, text) in [
             (Value::Null, "skipped", "not checked yet"),
-            (json!(0), "ok", "last succeeded 0 min ago"),
+            (json!(0), "ok", "last succeeded 0 s ago"),
             (json!(48 * 3_600_000), "ok", "last succeeded 48 h ago"),
             (json!(48 * 3_600_000 + 1), "warning", "backup-check-old"),
         ] {
