@@ -12,6 +12,7 @@ use std::{
 use ottla_client::config::{CallbackError, Sasl, Token, Unavailable};
 use ottla_outbound::{HttpClient, read_file, trusted_certificates};
 use ottla_text::jaas::{self, JAAS};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
 use crate::{
@@ -203,8 +204,6 @@ fn extensions(
 
 /// A value for a form.
 fn encoded(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-    text.bytes()
-        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }

@@ -12,6 +12,7 @@ use std::{
 };
 
 use ottla_storage_files::disk::{RealDisk, unless_missing};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use rusqlite::{Connection, OpenFlags};
 
 use super::{beside, error::StateError, pages::vfs};
@@ -99,14 +100,19 @@ pub(super) fn sync_parent(path: &Path) -> io::Result<()> {
 
 /// Converts a path to an SQLite URI with a parameter.
 pub(super) fn uri(path: &Path, parameter: &str) -> PathBuf {
-    let mut uri = String::from("file:");
-    for byte in path.as_os_str().as_bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'/' | b'.' | b'-' | b'_' => {
-                uri.push(char::from(*byte))
-            }
-            other => uri.push_str(&format!("%{other:02x}")),
-        }
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
+    format!("file:{}?{parameter}", percent_encode(path.as_os_str().as_bytes(), ESCAPED)).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::ffi::OsStr;
+
+    use super::*;
+
+    #[test]
+    fn any_path_fits_into_a_uri() {
+        let path = Path::new(OsStr::from_bytes(b"/a b/%?#\xff/state-1_.db"));
+        assert_eq!(uri(path, "mode=ro"), Path::new("file:/a%20b/%25%3F%23%FF/state-1_.db?mode=ro"));
     }
-    format!("{uri}?{parameter}").into()
 }
