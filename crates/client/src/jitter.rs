@@ -1,34 +1,31 @@
 //! Randomness for backoff, so that clients that failed at the same time do not all retry at the same time.
 
 use std::{
-    collections::hash_map::RandomState,
-    hash::{BuildHasher, Hasher},
+    hash::{BuildHasher, RandomState},
     time::Duration,
 };
 
-/// A random number generator that is not cryptographically secure (SplitMix64).
+use fastrand::Rng;
+
+/// A random number generator that is not cryptographically secure.
 #[derive(Clone, Debug)]
-pub(crate) struct Jitter {
-    state: u64,
-}
+pub(crate) struct Jitter(Rng);
 
 impl Jitter {
     /// Seeds the generator differently for each process and client.
     pub(crate) fn new() -> Self {
-        Self::seeded(RandomState::new().build_hasher().finish())
+        // `Rng::new` seeds itself from the time and the thread's id, which processes can share.
+        Self::seeded(RandomState::new().hash_one(()))
     }
 
     /// A generator with a fixed sequence.
     pub(crate) fn seeded(seed: u64) -> Self {
-        Self { state: seed }
+        Self(Rng::with_seed(seed))
     }
 
     /// The next number.
     pub(crate) fn next(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.state ^ (self.state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
+        self.0.u64(..)
     }
 
     /// How long to wait after a number of consecutive failures. The time starts at `least`, doubles with each
@@ -36,7 +33,7 @@ impl Jitter {
     pub(crate) fn backoff(&mut self, failures: u32, least: Duration, most: Duration) -> Duration {
         let doublings = failures.saturating_sub(1).min(30);
         let full = least.saturating_mul(1 << doublings).min(most);
-        let share = 0.8 + 0.4 * (self.next() >> 11) as f64 / (1_u64 << 53) as f64;
+        let share = 0.8 + 0.4 * self.0.f64();
         full.mul_f64(share).min(most)
     }
 }
@@ -58,6 +55,7 @@ mod tests {
             );
             assert!(waits.iter().any(|wait| *wait != waits[0]));
         }
+        assert_eq!(Jitter::seeded(1).next(), Jitter::seeded(1).next());
         assert_ne!(Jitter::new().next(), Jitter::new().next());
     }
 }
