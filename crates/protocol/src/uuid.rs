@@ -2,6 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use thiserror::Error;
 
 /// An id of 128 bits, for example of a topic (KIP-516).
@@ -14,12 +15,6 @@ pub struct Uuid([u8; 16]);
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Error)]
 #[error("an id must have 22 characters of URL-safe base64 without padding")]
 pub struct InvalidUuid;
-
-/// The alphabet of URL-safe base64 (RFC 4648, section 5).
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-
-/// The number of characters for 128 bits.
-const TEXT_LENGTH: usize = 22;
 
 impl Uuid {
     /// The id that means "none".
@@ -55,13 +50,7 @@ impl From<Uuid> for [u8; 16] {
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bits = u128::from_be_bytes(self.0);
-        // The last character contains only two bits of the id, in its upper bits.
-        let text: [u8; TEXT_LENGTH] = std::array::from_fn(|index| {
-            let sextet = if index == TEXT_LENGTH - 1 { bits << 4 } else { bits >> (122 - 6 * index) };
-            ALPHABET[(sextet & 0x3f) as usize]
-        });
-        f.pad(std::str::from_utf8(&text).expect("base64 is ASCII"))
+        f.pad(&URL_SAFE_NO_PAD.encode(self.0))
     }
 }
 
@@ -76,22 +65,8 @@ impl FromStr for Uuid {
 
     /// Accepts only the exact output of `Display`, so every id has exactly one text form.
     fn from_str(text: &str) -> Result<Self, InvalidUuid> {
-        if text.len() != TEXT_LENGTH {
-            return Err(InvalidUuid);
-        }
-        let mut bits = 0u128;
-        for (index, character) in text.bytes().enumerate() {
-            let sextet = ALPHABET.iter().position(|known| *known == character).ok_or(InvalidUuid)? as u128;
-            if index == TEXT_LENGTH - 1 {
-                if sextet & 0x0f != 0 {
-                    return Err(InvalidUuid);
-                }
-                bits = bits << 2 | sextet >> 4;
-            } else {
-                bits = bits << 6 | sextet;
-            }
-        }
-        Ok(Self(bits.to_be_bytes()))
+        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|_| InvalidUuid)?;
+        bytes.try_into().map(Self).map_err(|_| InvalidUuid)
     }
 }
 

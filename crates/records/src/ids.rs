@@ -8,6 +8,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use base64::{DecodeError, Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use thiserror::Error;
 
 /// Defines a newtype over a number, displayed as that number.
@@ -151,9 +152,6 @@ pub struct TopicId(pub [u8; 16]);
 /// The number of characters in the text form of a [`TopicId`]. Each holds six bits.
 const TOPIC_ID_CHARS: usize = 22;
 
-/// The URL alphabet of base64 (RFC 4648, section 5).
-const BASE64_URL: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-
 impl TopicId {
     /// No topic id. Clients and brokers send it if they identify the topic by name.
     pub const ZERO: Self = Self([0; 16]);
@@ -173,14 +171,7 @@ impl TopicId {
 
 impl fmt::Display for TopicId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bits = u128::from_be_bytes(self.0);
-        let mut text = [0; TOPIC_ID_CHARS];
-        // 22 characters hold 132 bits. The last 4 bits are not part of the id and are zero.
-        for (at, char) in text.iter_mut().enumerate() {
-            let six = if at == TOPIC_ID_CHARS - 1 { bits << 4 } else { bits >> (122 - 6 * at) };
-            *char = BASE64_URL[(six & 63) as usize];
-        }
-        f.pad(std::str::from_utf8(&text).map_err(|_| fmt::Error)?)
+        f.pad(&URL_SAFE_NO_PAD.encode(self.0))
     }
 }
 
@@ -197,19 +188,14 @@ impl FromStr for TopicId {
         if text.len() != TOPIC_ID_CHARS {
             return Err(ParseTopicIdError::Length { length: text.len() });
         }
-        let mut bits = 0_u128;
-        for (at, char) in text.bytes().enumerate() {
-            let six = six_bits(char).ok_or(ParseTopicIdError::Character { at })?;
-            if at < TOPIC_ID_CHARS - 1 {
-                bits = bits << 6 | six;
-            } else if six & 15 == 0 {
-                bits = bits << 2 | six >> 4;
-            } else {
-                // The last four bits would be ignored, so two texts would stand for the same id.
-                return Err(ParseTopicIdError::Character { at });
-            }
-        }
-        Ok(Self(bits.to_be_bytes()))
+        let bytes = URL_SAFE_NO_PAD.decode(text).map_err(|error| {
+            let at = match error {
+                DecodeError::InvalidByte(at, _) => at,
+                _ => text.find('=').unwrap_or(TOPIC_ID_CHARS - 1),
+            };
+            ParseTopicIdError::Character { at }
+        })?;
+        bytes.try_into().map(Self).map_err(|_| ParseTopicIdError::Length { length: text.len() })
     }
 }
 
@@ -229,18 +215,6 @@ pub enum ParseTopicIdError {
         /// The position of the character in bytes, starting with 0.
         at: usize,
     },
-}
-
-fn six_bits(char: u8) -> Option<u128> {
-    let six = match char {
-        b'A'..=b'Z' => char - b'A',
-        b'a'..=b'z' => char - b'a' + 26,
-        b'0'..=b'9' => char - b'0' + 52,
-        b'-' => 62,
-        b'_' => 63,
-        _ => return None,
-    };
-    Some(u128::from(six))
 }
 
 #[cfg(test)]
@@ -298,6 +272,7 @@ mod tests {
             ("AAECAwQFBgcICQoLDA0ODw==", ParseTopicIdError::Length { length: 24 }),
             ("AAECAwQFBgcICQoLDA0OD+", ParseTopicIdError::Character { at: 21 }),
             ("/AECAwQFBgcICQoLDA0ODw", ParseTopicIdError::Character { at: 0 }),
+            ("AAECAwQFBgcICQoLDA0O==", ParseTopicIdError::Character { at: 20 }),
             // `x` differs from `w` only in bits that are not part of the id.
             ("AAECAwQFBgcICQoLDA0ODx", ParseTopicIdError::Character { at: 21 }),
             ("AAECAwQFBgcICQoLDA0é", ParseTopicIdError::Length { length: 21 }),
