@@ -2,15 +2,14 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
+use ipnet::IpNet;
+
 /// A mapped IPv4 address follows so many bits of IPv6.
 const MAPPED_PREFIX_BITS: u8 = 96;
 
 /// The addresses of one IP version that share a prefix. A mapped address, such as `::ffff:10.0.0.1`, counts as IPv4.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub struct Network {
-    address: IpAddr,
-    prefix_bits: u8,
-}
+pub struct Network(IpNet);
 
 impl Network {
     /// Reads `10.0.0.0/8` or `fd00::/64`. The bits behind the prefix do not matter.
@@ -28,21 +27,15 @@ impl Network {
             let octets: Option<Vec<u8>> = address.split('.').map(|it| it.parse().ok()).collect();
             <[u8; 4]>::try_from(octets?).ok()?.into()
         };
-        // This fails for a prefix that is longer than the address.
-        Some(Self { address, prefix_bits }).filter(|it| it.contains(address))
+        IpNet::new(address, prefix_bits).ok().map(Self)
     }
 
     pub fn prefix_bits(self) -> u8 {
-        self.prefix_bits
+        self.0.prefix_len()
     }
 
     pub fn contains(self, address: IpAddr) -> bool {
-        let equal_bits = match (self.address, address.to_canonical()) {
-            (IpAddr::V4(own), IpAddr::V4(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
-            (IpAddr::V6(own), IpAddr::V6(other)) => (own.to_bits() ^ other.to_bits()).leading_zeros(),
-            _ => return false,
-        };
-        equal_bits >= self.prefix_bits.into()
+        self.0.contains(&address.to_canonical())
     }
 }
 
