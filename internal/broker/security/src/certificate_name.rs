@@ -247,6 +247,7 @@ mod tests {
     use super::*;
 
     const VISIBLE_STRING: u8 = 0x1a;
+    const UNIVERSAL_STRING: u8 = 0x1c;
 
     #[test]
     fn the_first_rule_that_fits_counts() {
@@ -347,6 +348,12 @@ mod tests {
             changes.into_iter().for_each(|(at, byte)| bytes[at % len] = byte);
             distinguished_name(&bytes);
         }
+    }
+
+    #[test]
+    fn a_universal_string_is_written_as_der() {
+        let text = attribute_text("2.5.4.3", Element::first(&[UNIVERSAL_STRING, 4, 0, 0, 0, b'a']).unwrap());
+        assert_eq!(text.unwrap(), "CN=#1c0400000061");
     }
 
     #[test]

@@ -1,6 +1,9 @@
 //! Splits DER (X.690) into its elements, to find the subject of a certificate that TLS has verified.
 //!
-//! A full X.509 parser would add a dozen crates to the build. This code validates nothing but lengths.
+//! The crate `der` reads the lengths. Its types for tags and object identifiers refuse some valid names: those with a
+//! UniversalString, or with a UUID in an identifier.
+
+use ::der::{Decode, Length, Reader, SliceReader};
 
 pub(crate) const UTF8_STRING: u8 = 0x0c;
 pub(crate) const PRINTABLE_STRING: u8 = 0x13;
@@ -21,19 +24,13 @@ pub(crate) struct Element<'a> {
 }
 
 impl<'a> Element<'a> {
-    /// The element at the start of `bytes`. `None` if it is cut off, or has a tag of several bytes or no length.
+    /// The element at the start of `bytes`. `None` if it is cut off, or has a tag of several bytes or an invalid length.
     pub(crate) fn first(bytes: &'a [u8]) -> Option<Self> {
-        let (&[tag, length], rest) = bytes.split_first_chunk().filter(|([tag, _], _)| tag & 0x1f != 0x1f)?;
-        let (length, rest) = match length {
-            0..=0x7f => (usize::from(length), rest),
-            0x81..=0x84 => {
-                let (digits, rest) = rest.split_at_checked(usize::from(length - 0x80))?;
-                (digits.iter().fold(0, |sum, digit| sum << 8 | usize::from(*digit)), rest)
-            }
-            _ => return None,
-        };
-        let (content, after) = rest.split_at_checked(length)?;
-        Some(Self { tag, content, encoded: &bytes[..bytes.len() - after.len()] })
+        let mut reader = SliceReader::new(bytes).ok()?;
+        let tag = reader.read_byte().ok().filter(|tag| tag & 0x1f != 0x1f)?;
+        let length = Length::decode(&mut reader).ok()?;
+        let content = reader.read_slice(length).ok()?;
+        Some(Self { tag, content, encoded: bytes.get(..usize::try_from(reader.position()).ok()?)? })
     }
 
     /// The elements of a sequence or a set.
