@@ -1,5 +1,5 @@
 //! LZ4 in its standard frame format (1.6). lz4_flex compresses the blocks at the default level, and
-//! [`lz4_high`](super::lz4_high) at all others.
+//! the C library at all others.
 //!
 //! A frame starts with a descriptor: flags, block size, optionally the content size, and one byte of the
 //! descriptor's checksum. Then come the blocks, each after its length (4 bytes, little endian), and an empty
@@ -12,13 +12,13 @@
 
 use std::hash::Hasher;
 
+use lz4::block::{CompressionMode, compress_to_buffer};
 use lz4_flex::block::{
     CompressTable, DecompressError, compress_into_with_table, decompress_into_with_dict,
     get_maximum_output_size,
 };
 use twox_hash::XxHash32;
 
-use super::lz4_high::{Searcher, TABLES_SIZE};
 use super::{Block, Decode, DecodeLimits, Encode, EncodeFault, Fault, Level, Lz4Checksum, take, take_array};
 use crate::batch::Compression;
 use crate::memory::Memory;
@@ -43,6 +43,10 @@ const STORED_FLAG: u32 = 1 << 31;
 const WINDOW: usize = 64 << 10;
 /// The maximum number of decompressed bytes per compressed byte. A byte that extends a match reaches it.
 const EXPANSION_MAX: usize = 255;
+/// Higher levels count as this one. They would need more memory and much more time, and save little.
+const HIGH_LEVEL_MAX: i32 = 9;
+/// The tables that the C library allocates while it compresses a block (`LZ4_STREAMHC_MINSIZE`).
+const HIGH_TABLES_SIZE: usize = 262_200;
 
 pub(super) struct Encoder {
     search: Search,
@@ -52,13 +56,13 @@ pub(super) struct Encoder {
 /// How an encoder finds repetitions.
 enum Search {
     Fast(CompressTable),
-    High(Searcher),
+    High { level: i32 },
 }
 
 impl Encoder {
     pub(super) fn new(level: Level, checksum: Lz4Checksum) -> Self {
         let search = match high(level) {
-            Some(number) => Search::High(Searcher::new(number)),
+            Some(number) => Search::High { level: number.min(HIGH_LEVEL_MAX) },
             None => Search::Fast(CompressTable::default()),
         };
         Self { search, checksum }
@@ -66,7 +70,7 @@ impl Encoder {
 
     /// The memory for its tables, in bytes.
     pub(super) fn size(level: Level) -> usize {
-        if high(level).is_some() { TABLES_SIZE } else { 16 << 10 }
+        if high(level).is_some() { HIGH_TABLES_SIZE } else { 16 << 10 }
     }
 }
 
@@ -94,16 +98,14 @@ impl Encode for Encoder {
             let block_at = out.len() + 4;
             let size_max = get_maximum_output_size(block.len());
             memory.reserve(out, 4 + size_max)?;
+            out.resize(block_at + size_max, 0);
+            let space = &mut out[block_at..];
             let size = match &mut self.search {
-                Search::Fast(table) => {
-                    out.resize(block_at + size_max, 0);
-                    compress_into_with_table(block, &mut out[block_at..], table)
-                        .map_err(|_| EncodeFault::Failed("a block is larger than lz4_flex says it can be"))?
-                }
-                Search::High(searcher) => {
-                    out.resize(block_at, 0);
-                    searcher.compress(block, out);
-                    out.len() - block_at
+                Search::Fast(table) => compress_into_with_table(block, space, table)
+                    .map_err(|_| EncodeFault::Failed("a block is larger than lz4_flex says it can be"))?,
+                Search::High { level } => {
+                    compress_to_buffer(block, Some(CompressionMode::HIGHCOMPRESSION(*level)), false, space)
+                        .map_err(|_| EncodeFault::Failed("the LZ4 library cannot compress a block"))?
                 }
             };
             // The length of a block of 64 KiB does not use the highest bit.

@@ -28,8 +28,6 @@ pub(crate) mod head;
 mod level;
 #[cfg(feature = "lz4")]
 mod lz4;
-#[cfg(feature = "lz4")]
-mod lz4_high;
 #[cfg(feature = "snappy")]
 mod snappy;
 #[cfg(feature = "snappy")]

@@ -168,7 +168,7 @@ fn each_level_is_read_again() {
     Decompressor::new().decompress(Compression::Zstd, batch.payload(), LIMIT, &mut plain).unwrap();
     let zstd = [-131_072, -7, 0, 1, 3, 12, 19, 22].map(|number| (Compression::Zstd, number));
     let gzip = [-1, 1, 2, 3, 4, 5, 6, 7, 8, 9].map(|number| (Compression::Gzip, number));
-    let lz4 = [1, 17].map(|number| (Compression::Lz4, number));
+    let lz4 = [1, 3, 8, 10, 17].map(|number| (Compression::Lz4, number));
     for (codec, number) in zstd.into_iter().chain(gzip).chain(lz4) {
         let level = Level::new(codec, number).unwrap();
         let mut compressor = Compressor::new(level).unwrap();
@@ -181,6 +181,9 @@ fn each_level_is_read_again() {
         let mut compressor = Compressor::new(Level::new(codec, number).unwrap()).unwrap();
         compressor.compress(batch.header(), &plain).unwrap().len()
     };
+    for number in [1, 3, 8, 10, 17] {
+        assert!(size(Compression::Lz4, number) < size(Compression::Lz4, 9), "{number}");
+    }
     assert!(size(Compression::Gzip, 9) < size(Compression::Gzip, 1));
     assert!(size(Compression::Zstd, 22) < size(Compression::Zstd, -131_072));
 }
