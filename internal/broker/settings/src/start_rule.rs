@@ -12,6 +12,8 @@ pub enum StartRule {
 
 impl StartRule {
     /// Reads `latest`, `earliest`, or `by_duration:` with a duration of ISO 8601, such as `P1DT2H`.
+    ///
+    /// Stored values can have a sign on each part, as Java allows, or a fraction of a day. `jiff` refuses both.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let Some(duration) = text.strip_prefix("by_duration:") else {
             return [("latest", Self::Latest), ("earliest", Self::Earliest)]
@@ -48,6 +50,10 @@ mod tests {
             StartRule::parse("by_duration:P1DT2H0.5S"),
             Some(StartRule::Ago(Duration::from_millis(93_600_500)))
         );
+        for (text, minutes) in [("PT1H-30M", 30), ("P0.5D", 720), ("pt+90m", 90)] {
+            let expected = StartRule::Ago(Duration::from_mins(minutes));
+            assert_eq!(StartRule::parse(&format!("by_duration:{text}")), Some(expected), "{text}");
+        }
         for wrong in [
             "none",
             "by_duration:",
