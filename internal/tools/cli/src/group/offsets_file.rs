@@ -1,9 +1,11 @@
 //! A file of offsets: topic, partition and offset on each line, as Kafka's tool and spreadsheets save it.
 //!
+//! The first line decides whether commas, semicolons or tabs separate the columns.
 //! With a line of headings, the columns may have any order, and there may be others.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, iter, path::Path};
 
+use csv::{ReaderBuilder, StringRecord};
 use ottla_client::admin::GroupOffsets;
 
 use crate::{
@@ -13,6 +15,7 @@ use crate::{
 
 const FILE_MIB_MAX: u64 = 64;
 const COLUMNS_MAX: usize = 1000;
+const LINE_BREAKS: [char; 2] = ['\r', '\n'];
 /// The headings of the offset, in lower case and with only their letters. The second group counts if the first is missing.
 const OFFSET_HEADINGS: [&[&str]; 2] =
     [&["offset", "new", "newoffset"], &["committed", "committedoffset", "currentoffset"]];
@@ -76,22 +79,49 @@ struct Columns {
     count: usize,
 }
 
-/// The kind of a line before the first offset.
-enum Line {
-    Headings(Columns),
-    /// It looks like headings, but has this fault. It may still be a title.
-    Incomplete(&'static str),
-    Other,
+/// A line of the file, or several if a cell in quotes has line breaks.
+struct Row<'a> {
+    /// The number of its first line.
+    number: usize,
+    text: &'a str,
+    record: StringRecord,
+}
+
+impl Row<'_> {
+    /// The fields, without blanks outside of quotes. A row with too many is cut off after the first that exceeds the limit.
+    fn fields(&self) -> Vec<&str> {
+        let fields = self.record.iter().take(COLUMNS_MAX + 1).map(|field| {
+            let trimmed = field.trim();
+            if trimmed == field || self.text.contains(&format!("\"{}\"", field.replace('"', "\"\""))) {
+                field
+            } else {
+                // `csv` keeps quotes that follow a blank, as in `"a", "0"`.
+                trimmed.trim_matches('"')
+            }
+        });
+        fields.collect()
+    }
+
+    /// The name of a group may look like a comment.
+    fn is_comment(&self, may_begin_with_group: bool) -> bool {
+        (self.text.starts_with('#') || self.text.starts_with("sep="))
+            && !(may_begin_with_group && Columns::WITH_GROUP.read(&self.fields(), b',').is_ok())
+    }
 }
 
 impl Columns {
     const USUAL: Self = Self { topic: 0, partition: 1, offset: 2, group: None, count: 3 };
     const WITH_GROUP: Self = Self { topic: 1, partition: 2, offset: 3, group: Some(0), count: 4 };
 
-    fn of_headings(fields: &[&str]) -> Result<Line, &'static str> {
+    /// `None` if the fields are values.
+    fn of_headings(fields: &[&str]) -> Result<Option<Self>, &'static str> {
+        let count = used(fields);
+        if count < Self::USUAL.count {
+            return Err("this line has too few columns; delete it if it is a title");
+        }
         // A topic can have the name of a heading, but its line also has numbers.
         if fields.iter().any(|it| it.parse().is_ok_and(f64::is_finite)) {
-            return Ok(Line::Other);
+            return Ok(None);
         }
         let letters = |field: &&str| field.to_lowercase().replace(|it: char| !it.is_alphabetic(), "");
         let headings: Vec<String> = fields.iter().map(letters).collect();
@@ -105,28 +135,31 @@ impl Columns {
         let offset = find(OFFSET_HEADINGS[0])?.map_or_else(|| find(OFFSET_HEADINGS[1]), |at| Ok(Some(at)))?;
         let (topic, partition) = (find(&["topic", "topicname"])?, find(&["partition", "partitionid"])?);
         let group = find(&["group", "groupid", "consumergroup"])?;
-        let count = used(fields);
-        Ok(match (topic, partition, offset) {
+        match (topic, partition, offset) {
             (Some(topic), Some(partition), Some(offset)) => {
-                Line::Headings(Self { topic, partition, offset, group, count })
+                Ok(Some(Self { topic, partition, offset, group, count }))
             }
             // The first two headings may be in another language.
             (None | Some(0), None | Some(1), Some(2)) if group.is_none() => {
-                Line::Headings(Self { count, ..Self::USUAL })
+                Ok(Some(Self { count, ..Self::USUAL }))
             }
-            (None, None, None) if count < Self::USUAL.count => Line::Other,
-            (_, _, None) => Line::Incomplete("no heading names the offset; call that column offset"),
-            (None, ..) => Line::Incomplete("no heading names the topic; call that column topic"),
-            _ => Line::Incomplete("no heading names the partition; call that column partition"),
-        })
+            (_, _, None) => Err("no heading names the offset; call that column offset"),
+            (None, ..) => Err("no heading names the topic; call that column topic"),
+            _ => Err("no heading names the partition; call that column partition"),
+        }
     }
 
-    fn read<'a>(self, fields: &[&'a str], separator: char) -> Result<(&'a str, i32, i64), &'static str> {
+    fn read<'a>(self, fields: &[&'a str], separator: u8) -> Result<(&'a str, i32, i64), &'static str> {
         // Without tabs, a further field may be the rest of a number such as 1,500.
-        if separator != '\t' && fields.iter().skip(self.count).any(|it| !it.is_empty()) {
+        if separator != b'\t' && fields.iter().skip(self.count).any(|it| !it.is_empty()) {
             return Err("this line has too many columns");
         }
-        let field = |at: usize| fields.get(at).copied().ok_or("this line has too few columns");
+        let field = |at: usize| {
+            fields
+                .get(at)
+                .copied()
+                .ok_or("this line has too few columns, or another separator than the first line")
+        };
         let topic = field(self.topic)?;
         let partition = field(self.partition)?;
         let offset = field(self.offset)?;
@@ -146,9 +179,7 @@ fn parse_for_one(text: &str, wanted: &str) -> Result<Plans, Fault> {
 
 fn parse(text: &str, groups: Groups<'_>) -> Result<Plans, Fault> {
     let mut plans = Plans::new();
-    let mut headed = None::<(Columns, char)>;
-    // A line before the headings is a title. If no headings follow, its fault counts.
-    let mut title_fault = None;
+    let mut headed = None;
     let wanted = match groups {
         Groups::One => None,
         Groups::Named { wanted } => Some(wanted),
@@ -157,60 +188,34 @@ fn parse(text: &str, groups: Groups<'_>) -> Result<Plans, Fault> {
     // It counts only if the file lacks the wanted group, because the other group's offsets may then be copied.
     let mut other_groups_fault = None;
     let is_strict = !matches!(groups, Groups::Many { .. });
-    let mut lines = text.lines().flat_map(|line| line.split('\r')).zip(1..);
-    while let Some((line, number)) = lines.next() {
-        // The name of a group may look like a comment, and may contain other separators.
-        let after_group = [',', ';', '\t'].into_iter().find(|it| {
-            groups != Groups::One
-                && headed.is_none()
-                && Columns::WITH_GROUP.read(&split(line, *it), ',').is_ok()
-        });
-        if after_group.is_none() && (line.starts_with('#') || line.starts_with("sep=")) {
+    let separator = separator(text, groups);
+    for row in rows(text, separator) {
+        let number = row.number;
+        let is_comment = row.is_comment(groups != Groups::One && headed.is_none());
+        // `csv` lets a quote without an end take in the following lines. Only a column with a heading may have line breaks.
+        let may_have_breaks =
+            headed.is_some() && !is_comment && row.text.matches('"').count().is_multiple_of(2);
+        if !may_have_breaks && row.text.contains(LINE_BREAKS) {
+            return Err((number, "a quote on this line has no end"));
+        }
+        let fields = row.fields();
+        if is_comment {
+            continue;
+        } else if fields.len() > COLUMNS_MAX {
+            return Err((number, "this line has too many columns"));
+        } else if used(&fields) == 0 {
             continue;
         }
-        let has_odd_quotes = |line: &str| line.matches('"').count() % 2 == 1;
-        let mut row = line.to_owned();
-        // A cell in quotes can have several lines.
-        let mut is_in_cell = headed.is_some() && has_odd_quotes(line);
-        while is_in_cell {
-            let (next, _) = lines.next().ok_or((number, "a quote on this line has no end"))?;
-            row.extend([" ", next]);
-            is_in_cell = !has_odd_quotes(next);
-        }
-        let usual = headed.map(|(_, separator)| separator);
-        let mut separators = usual.into_iter().chain(['\t', ';']);
-        let separator =
-            after_group.or_else(|| separators.find(|it| split(&row, *it).len() > 1)).unwrap_or(',');
-        let fields = split(&row, separator);
-        if fields.iter().all(|it| it.is_empty()) {
-            continue;
-        }
-        if plans.is_empty() {
-            match Columns::of_headings(&fields).map_err(|fault| (number, fault))? {
-                Line::Headings(columns) => {
-                    headed = Some((columns, separator));
-                    title_fault = None;
-                    continue;
-                }
-                Line::Incomplete(fault) if headed.is_none() => {
-                    title_fault = Some((number, fault));
-                    continue;
-                }
-                Line::Incomplete(_) | Line::Other => {}
+        if plans.is_empty() && headed.is_none() {
+            headed = Columns::of_headings(&fields).map_err(|fault| (number, fault))?;
+            if headed.is_some() {
+                continue;
             }
         }
         let has_group = groups != Groups::One && used(&fields) == Columns::WITH_GROUP.count;
-        let unheaded = if has_group { Columns::WITH_GROUP } else { Columns::USUAL };
-        let columns = headed.map_or(unheaded, |(columns, _)| columns);
-        let (topic, partition, offset) = match columns.read(&fields, separator) {
-            Ok(values) => title_fault.map_or(Ok(values), Err)?,
-            Err(fault) if plans.is_empty() && headed.is_none() => {
-                title_fault.get_or_insert((number, fault));
-                continue;
-            }
-            Err(fault) => return Err((number, fault)),
-        };
-        let named = columns.group.and_then(|at| fields.get(at)).map(|it| it.replace("\"\"", "\""));
+        let columns = headed.unwrap_or(if has_group { Columns::WITH_GROUP } else { Columns::USUAL });
+        let (topic, partition, offset) = columns.read(&fields, separator).map_err(|fault| (number, fault))?;
+        let named = columns.group.and_then(|at| fields.get(at)).map(|it| (*it).to_owned());
         let group = match (groups, plans.keys().next()) {
             (Groups::One, Some(first)) if named.as_ref().is_some_and(|it| it != first) => {
                 return Err((number, "an earlier line is about another group; keep the lines of one group"));
@@ -236,7 +241,7 @@ fn parse(text: &str, groups: Groups<'_>) -> Result<Plans, Fault> {
             return Err((number, "an earlier line gives this partition another offset"));
         }
     }
-    match title_fault.or(other_groups_fault.filter(|_| !wanted.is_some_and(|it| plans.contains_key(it)))) {
+    match other_groups_fault.filter(|_| !wanted.is_some_and(|it| plans.contains_key(it))) {
         Some(fault) => Err(fault),
         None if plans.is_empty() && is_strict => Err((1, "the file has no offsets")),
         None => Ok(plans),
@@ -248,14 +253,42 @@ fn used(fields: &[&str]) -> usize {
     fields.iter().rposition(|it| !it.is_empty()).map_or(0, |last| last + 1)
 }
 
-/// Splits a row at the separators outside of quotes.
-fn split(row: &str, separator: char) -> Vec<&str> {
-    let mut is_quoted = false;
-    let fields = row.splitn(COLUMNS_MAX, |char| {
-        is_quoted ^= char == '"';
-        char == separator && !is_quoted
-    });
-    fields.map(|it| it.trim().trim_matches('"')).collect()
+/// The separator that gives the first row headings or an offset, or else the most columns.
+fn separator(text: &str, groups: Groups<'_>) -> u8 {
+    let fit = |separator: &u8| {
+        let mut rows = rows(text, *separator);
+        let row = rows.find(|it| !it.is_comment(groups != Groups::One) && used(&it.fields()) > 0)?;
+        let fields = row.fields();
+        let has_offset =
+            [Columns::USUAL, Columns::WITH_GROUP].iter().any(|it| it.read(&fields, *separator).is_ok());
+        Some((has_offset || matches!(Columns::of_headings(&fields), Ok(Some(_))), used(&fields)))
+    };
+    b",;\t".iter().copied().max_by_key(fit).unwrap_or(b',')
+}
+
+fn rows(text: &str, separator: u8) -> impl Iterator<Item = Row<'_>> {
+    let mut reader = ReaderBuilder::new()
+        .has_headers(false)
+        .flexible(true)
+        .delimiter(separator)
+        .from_reader(text.as_bytes());
+    // `csv` counts neither the empty lines before a row, nor lines that end with only a carriage return.
+    let mut number = 1;
+    let mut last_start = 0;
+    iter::from_fn(move || {
+        let mut record = StringRecord::new();
+        let before = reader.position().byte() as usize;
+        if !reader.read_record(&mut record).expect("UTF-8 in memory is always valid for a flexible reader") {
+            return None;
+        }
+        let end = reader.position().byte() as usize;
+        let row = text[before..end].trim_start_matches(LINE_BREAKS);
+        let start = end - row.len();
+        let passed = &text[last_start..start];
+        number += passed.matches(LINE_BREAKS).count() - passed.matches("\r\n").count();
+        last_start = start;
+        Some(Row { number, text: row.trim_end_matches(LINE_BREAKS), record })
+    })
 }
 
 #[cfg(test)]
@@ -306,9 +339,11 @@ mod tests {
             ("g,a,0,5\nh,a,0,7", None, "g a 0 5|h a 0 7"),
             ("sep=;\r\ng;a;0;5;\r\n;;;;\r\nh;a;0;7;", None, "g a 0 5|h a 0 7"),
             ("g\ta\t0\t5\nb\t1\t7", Some("g"), "g a 0 5|g b 1 7"),
-            ("May\nOffset;Group;Topic;Partition\n5;g;a;0\n7;h;a;0", Some("g"), "g a 0 5|h a 0 7"),
+            ("# May\nOffset;Group;Topic;Partition\n5;g;a;0\n7;h;a;0", Some("g"), "g a 0 5|h a 0 7"),
             ("a\t0\t1500\t7\t3", Some("g"), "g a 0 1500"),
             ("# saved\n#g;x,a,0,5\n\"h,\"\"y\"\"z\",a,0,7", None, "#g;x a 0 5|h,\"y\"z a 0 7"),
+            ("\" g\",a,0,5\n h , a , 0 , 7", None, " g a 0 5|h a 0 7"),
+            ("g;h;i;j;k,a,0,5", None, "g;h;i;j;k a 0 5"),
             ("g,a,0,5\ng,a,0,6", None, "g a 0 6"),
             ("\n", None, ""),
         ] {
@@ -331,9 +366,10 @@ mod tests {
             "Thema,Teil,Offset\na,0,1500\nb,2,7",
             "offset,partition,topic\n1500,0,a\n7,2,b",
             "topic,offset,partition\na,1500,0\nb,7,2",
-            "Offsets of May\n\nid;Topic Name;Partition;Offset;note\n1;a;0;1500;x,y\n2;b;2;7",
+            "# Offsets of May\n\nid;Topic Name;Partition;Offset;note\n1;a;0;1500;x,y\n2;b;2;7",
             "note,topic,partition,offset\n\"x, \"\"y\"\";\r\n# z\",a,0,1500\nx;y,b,2,7",
             "GROUP,TOPIC,PARTITION,CURRENT-OFFSET,LOG-END-OFFSET\ng,a,0,1500,1600\ng,b,2,7,9",
+            "\u{feff}a,0,1500\r\nb,2,7\r\n",
             "topic,partition,committed,new\na,0,1,1500\nb,2,1,7",
         ] {
             assert_eq!(parse(text).as_ref(), Ok(&expected), "{text:?}");
@@ -358,9 +394,13 @@ mod tests {
             ("group,topic,partition,offset\ng,a,0,1\n,b,0,1", 3, "another group"),
             ("topic,partition,offset,note\na,0,1,\"x\nb,0,1,y", 2, "no end"),
             ("topic,partition,lag\na,0,1", 1, "no heading names the offset"),
-            ("May\nThema,Teil,Stand\na,0,1", 2, "no heading names the offset"),
+            ("\r\nThema,Teil,Stand\na,0,1", 2, "no heading names the offset"),
             ("offset,name,partition\n1,a,0", 1, "no heading names the topic"),
             ("offset,topic,shard\n1,a,0", 1, "no heading names the partition"),
+            ("May;;\ntopic;partition;offset\na;0;1", 1, "a title"),
+            ("a,0,1\r\n\r\n\rb;0;1", 4, "another separator"),
+            ("a\t0\t1\t\"x\nb\t0\t1\ty\"", 1, "no end"),
+            ("a,0,1\n# x,\"y\nb,0,1", 2, "no end"),
             ("a,0,x\nb,0,1", 1, "not a whole number"),
         ] {
             let found = parse(text).unwrap_err();
