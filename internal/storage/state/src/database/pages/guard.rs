@@ -30,8 +30,15 @@ pub(crate) struct Guard {
     /// The lowest commit number for page 1 of a file that is built.
     first_commit: Cell<u64>,
     is_in_checkpoint: Cell<bool>,
-    /// The header of a frame that was just written, and the position of its page.
-    frame: Cell<Option<([u8; FRAME_HEADER], u64)>>,
+    /// The page of the last write to the journal, if that wrote a page.
+    last_page: Cell<Option<JournalPage>>,
+}
+
+struct JournalPage {
+    content: [u8; PAGE],
+    at: u64,
+    /// Whether the file has the page already, because it may replace a page of the open transaction.
+    is_written: bool,
 }
 
 impl Guard {
@@ -44,7 +51,7 @@ impl Guard {
             snapshot: Cell::new(0),
             first_commit: Cell::new(BUILT),
             is_in_checkpoint: Cell::new(false),
-            frame: Cell::new(None),
+            last_page: Cell::new(None),
         }
     }
 
@@ -149,34 +156,42 @@ impl Guard {
         Ok(())
     }
 
-    /// SQLite appends a frame with two writes: its header, and then its page. Before the commit, it may write either one again.
+    /// SQLite appends a frame with two writes: its page, and then its header. Before the commit, it may write either one again.
+    ///
+    /// The trailer needs the page's number from the header, so a new page waits for its header.
     pub(super) fn write_journal(&self, file: &PlainFile, bytes: &[u8], at: u64) -> IoResult<()> {
         if !self.has_trailers() {
             return file.write(bytes, at);
         }
         let ledger = self.ledger.get().ok_or(SQLITE_IOERR)?;
+        let last_page = self.last_page.take();
+        if let Ok(header) = <&[u8; FRAME_HEADER]>::try_from(bytes)
+            && let Some(page) = last_page.as_ref().filter(|page| page.at == at + FRAME_HEADER as u64)
+        {
+            let number = journal::number(header, 0);
+            self.complete_ledger(ledger, number);
+            let trailer = ledger.lock().append_frame(page.at, number, journal::size_at_commit(header));
+            file.write(&trailer.ok_or(SQLITE_IOERR)?.put_on(&page.content, number), page.at)?;
+            return file.write(bytes, at);
+        }
+        if last_page.is_some_and(|page| !page.is_written) {
+            return Err(SQLITE_IOERR);
+        }
         if at == 0 {
             ledger.lock().restart_journal();
             return file.write(bytes, at);
         }
-        if let Ok(header) = bytes.try_into() {
-            self.frame.set(Some((header, at + FRAME_HEADER as u64)));
+        if bytes.len() == FRAME_HEADER {
             return file.write(bytes, at);
         }
-        let page = <&[u8; PAGE]>::try_from(bytes)
-            .ok()
-            .filter(|page| has_space_for_trailer(page))
-            .ok_or(SQLITE_IOERR)?;
-        let with_trailer = match self.frame.take() {
-            Some((header, page_at)) if page_at == at => {
-                let number = journal::number(&header, 0);
-                self.complete_ledger(ledger, number);
-                ledger.lock().append_frame(at, number, journal::size_at_commit(&header)).zip(Some(number))
-            }
-            _ => ledger.lock().rewrite_frame(at),
-        };
-        let (trailer, number) = with_trailer.ok_or(SQLITE_IOERR)?;
-        file.write(&trailer.put_on(page, number), at)
+        let content = <[u8; PAGE]>::try_from(bytes).ok().filter(has_space_for_trailer).ok_or(SQLITE_IOERR)?;
+        // No header follows a page that replaces another.
+        let replaced = ledger.lock().rewrite_frame(at);
+        if let Some((trailer, number)) = replaced {
+            file.write(&trailer.put_on(&content, number), at)?;
+        }
+        self.last_page.set(Some(JournalPage { content, at, is_written: replaced.is_some() }));
+        Ok(())
     }
 
     /// The start has not learnt the commit number of a damaged page, but the sum needs the commit number that a write replaces.
