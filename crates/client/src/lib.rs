@@ -77,6 +77,8 @@ pub mod producer;
 mod runtime;
 
 pub use admin::Admin;
+#[doc(hidden)]
+pub use config::security::jaas;
 #[cfg(feature = "tls")]
 #[doc(hidden)]
 pub use config::security::tls_extension;
@@ -94,10 +96,7 @@ pub use error::{Error, ErrorKind, Written};
 #[cfg(all(feature = "scram", feature = "tls"))]
 #[doc(hidden)]
 pub mod fuzzing {
-    pub use crate::{
-        config::security::jaas,
-        net::{sasl::challenge, tls::pem},
-    };
+    pub use crate::net::{sasl::challenge, tls::pem};
 
     /// Whether a message is a valid one of DNS.
     pub fn is_dns_answer(message: &[u8]) -> bool {

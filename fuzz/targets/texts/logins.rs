@@ -2,7 +2,10 @@
 
 use std::sync::LazyLock;
 
-use ottla_client::fuzzing::{challenge, jaas, pem};
+use ottla_client::{
+    fuzzing::{challenge, pem},
+    jaas,
+};
 use ottla_engine::rules::{
     ClientFirst, Credential, Exchange, Mechanism, NameRules, PlainMessage, ScramError,
 };
@@ -61,7 +64,7 @@ pub fn scram_users(input: &[u8]) -> bool {
 
 pub fn jaas(input: &[u8]) -> bool {
     let [text] = texts(input);
-    jaas::parse(&text).is_ok() & ottla_text::jaas::lenient_options(&text).is_some()
+    jaas::credentials(&text).is_ok() & jaas::lenient_options(&text).is_some()
 }
 
 /// There is no password, because the key decides how long decrypting takes.

@@ -47,7 +47,7 @@ const PARSERS: &[Parser] = &[
         .with_mib(256),
     // A section has an ACL for each combination of its users, resources and operations.
     Parser::new("apply", commands::apply).with_mib(256),
-    Parser::new("jaas-file", |it| ottla_text::jaas::sections(&String::from_utf8_lossy(it)).is_ok()),
+    Parser::new("jaas-file", |it| ottla_client::jaas::sections(&String::from_utf8_lossy(it)).is_ok()),
     Parser::new("scram-users", logins::scram_users),
     Parser::new("redpanda-properties", |it| {
         ottla_image::fuzzing::redpanda_properties("", &String::from_utf8_lossy(it)).is_ok()

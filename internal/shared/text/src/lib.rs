@@ -1,14 +1,13 @@
 //! Decodes text files, as editors and shells on any system save them, and reads values as people write them.
 //!
 //! Modules:
-//! - `properties` reads Java's properties, `jaas` its login configuration, `units` sizes and times, and `home` a leading tilde.
+//! - `properties` reads Java's properties, `units` sizes and times, and `home` a leading tilde.
 //! - `amounts` writes counts, sizes and times, `shell` quotes words, and `spelling` finds the name that was meant.
 //! - `regex` counts the Unicode classes of a regular expression.
 //! - `urls` removes the secret parts of URLs from a message.
 
 pub mod amounts;
 pub mod home;
-pub mod jaas;
 pub mod properties;
 pub mod regex;
 pub mod shell;

@@ -2,8 +2,8 @@
 
 use std::{cell::Cell, collections::BTreeMap, env, path::PathBuf, sync::Arc, time::Duration};
 
+use ottla_client::jaas::{self, JAAS};
 use ottla_client::{Admin, Kafka, KafkaBuilder, config::Config, tls_extension};
-use ottla_text::jaas::{self, JAAS};
 use tokio::net::TcpStream;
 
 pub use crate::client_properties::{Pair, pair, setting_name};

@@ -10,8 +10,8 @@ use std::{
 };
 
 use ottla_client::config::{CallbackError, Sasl, Token, Unavailable};
+use ottla_client::jaas::{self, JAAS};
 use ottla_outbound::{HttpClient, read_file, trusted_certificates};
-use ottla_text::jaas::{self, JAAS};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 

@@ -2,9 +2,9 @@
 //!
 //! Such a variable stays in effect while the broker accepts it.
 
+use ottla_client::jaas::JAAS;
 use ottla_engine::settings::{BROKER, KAFKA_NAMES, Setting};
 use ottla_server::config::Protocol;
-use ottla_text::jaas::JAAS;
 
 use crate::{
     bitnami,

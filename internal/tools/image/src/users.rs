@@ -2,9 +2,9 @@
 //!
 //! As in Kafka, they are not stored: a changed or removed password counts from the next start.
 
+use ottla_client::jaas::{self, JAAS, LoginModule, Section};
 use ottla_engine::{ADMIN_PASSWORD, rules::check_password, settings::variables};
 use ottla_server::config::ConfiguredUser;
-use ottla_text::jaas::{self, JAAS, LoginModule, Section};
 
 use crate::{
     bitnami,

@@ -7,7 +7,7 @@ use ottla_cli_base::{
     failure::Exit,
     text::{self, Fallback},
 };
-use ottla_text::jaas::{self, JAAS};
+use ottla_client::jaas::{self, JAAS};
 
 use crate::{
     args::{Args, ottla_flags},

@@ -95,7 +95,7 @@ impl SecurityProperties {
             Key::Versions if !lists(value, "TLSv1.2") && !lists(value, "TLSv1.3") => {
                 return Err(format!("{name} must contain TLSv1.2 or TLSv1.3"));
             }
-            Key::Jaas => drop(jaas::parse(value).map_err(|fault| format!("{name} {fault}"))?),
+            Key::Jaas => drop(jaas::credentials(value).map_err(|fault| format!("{name} {fault}"))?),
             _ => {}
         }
         match self.get(key) {
@@ -152,7 +152,7 @@ impl SecurityProperties {
         let name = self.get(Key::Mechanism).ok_or("security.protocol asks for SASL: set sasl.mechanism")?;
         let mechanism = PasswordMechanism::ALL.into_iter().find(|it| it.name().eq_ignore_ascii_case(name));
         let mechanism = mechanism.ok_or("OAUTHBEARER needs a callback for tokens: see Sasl::oauth_bearer")?;
-        let (user, password) = self.get(Key::Jaas).map(jaas::parse).transpose()?.flatten().unzip();
+        let (user, password) = self.get(Key::Jaas).map(jaas::credentials).transpose()?.flatten().unzip();
         let own = |key| self.get(key).map(str::to_owned);
         let both = own(Key::User).or(user).zip(own(Key::Password).or(password));
         let (user, password) =
