@@ -64,11 +64,8 @@ fn data_in_a_directory_named_tilde_stops_the_start() {
         )
     };
     shell.check(&show("~/data"), r#"data = "/home/a/data""#);
-    shell.check(
-        "mkdir -p ./~/data; HOME=/home/a ottla serve --data=~/data --show-config &>/dev/null",
-        "[exit 2]",
-    );
-    shell.check(&show("~/data"), "move ./~/data to /home/a/data, or write ./~/data");
+    shell.check("mkdir -p ./~/data", "");
+    shell.check(&show("~/data"), "move ./~/data to /home/a/data, or write ./~/data\n[exit 2]");
     shell.check(&show("./~/data"), r#"data = "./~/data""#);
 }
 

@@ -31,7 +31,7 @@ impl<E: 'static + From<StateStoreError>> TopicBatch<E> {
     pub async fn outcomes(self) -> Vec<TopicOutcome<E>> {
         let all_failed = |error: StateStoreError| (0..self.len).map(|_| Err(error.clone().into())).collect();
         let outcomes = finished(self.task).await.unwrap_or_else(all_failed);
-        // The client may create a topic again at once. A broker that still knew the old one would refuse its offsets, or up to 0.3.0 lose them.
+        // The client may create a topic again at once. A broker that still knew the old one would refuse its offsets.
         // The task has released its lock by now, so two brokers that delete topics do not wait for each other.
         if let Some(controller) = self.deleter
             && outcomes.iter().any(Result::is_ok)

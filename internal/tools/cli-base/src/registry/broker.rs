@@ -28,7 +28,7 @@ pub struct BrokerRegistry {
 /// Why a call has failed.
 #[derive(Debug)]
 pub enum Refusal {
-    /// The cluster is Apache Kafka, or an older Ottla.
+    /// The cluster is Apache Kafka.
     NoRegistry,
     /// An error of the REST API.
     Answered { status: u16, code: u32, message: String },
