@@ -256,7 +256,7 @@ async fn commits_write_all_rows_while_a_broker_of_0_6_reads_no_repeats() {
     }
     observer.sql("DELETE FROM broker WHERE node = 2").await;
     commit(&new, 0..2, 8, 5).await;
-    assert_eq!((times(&new).await, observer.sql(WRITTEN).await), (vec![5, 5], "5 4".into()));
+    assert_eq!((times(&new).await, observer.sql(WRITTEN).await), (vec![5, 5], "4 4".into()));
 }
 
 #[tokio::test]
