@@ -148,7 +148,8 @@ fn a_cluster_can_replace_its_mark_on_every_store() {
 
 #[test]
 fn a_conflict_is_no_existing_object() {
-    let objects = objects(&S3Mock::start(Habits { has_conflicts: true, ..Habits::default() }));
+    // Each call makes two attempts.
+    let objects = objects(&S3Mock::start(Habits { conflicts: 3, ..Habits::default() }));
     block_on(async {
         let error = objects.create("a", "text".into()).await.unwrap_err();
         assert!(error.to_string().contains("ConditionalRequestConflict"), "{error}");

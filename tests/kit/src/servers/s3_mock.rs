@@ -33,8 +33,8 @@ pub struct Habits {
     pub conditions: Support,
     /// `If-Match` fails even with the right tag.
     pub never_matches_tags: bool,
-    /// The first conditional upload of each key gets the status 409, and stores nothing.
-    pub has_conflicts: bool,
+    /// So many conditional uploads of each key get the status 409, and store nothing.
+    pub conflicts: usize,
     /// The header with a CRC-32C. All stores check an MD5.
     pub crc32c: Support,
     /// A range comes with the status 200.
@@ -88,8 +88,14 @@ impl S3Mock {
     /// Starts a server with an empty bucket.
     pub fn start(habits: Habits) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let store =
-            Store { habits, objects: BTreeMap::new(), writes: 0, listings: 0, clock: SystemClock::new() };
+        let store = Store {
+            habits,
+            objects: BTreeMap::new(),
+            conflicts: BTreeMap::new(),
+            writes: 0,
+            listings: 0,
+            clock: SystemClock::new(),
+        };
         let mock =
             Self { address: listener.local_addr().expect("an address"), store: Arc::new(store.into()) };
         let store = mock.store.clone();
@@ -128,13 +134,15 @@ impl S3Mock {
 struct Store {
     habits: Habits,
     objects: BTreeMap<String, Object>,
+    /// How many conflicts each key has had.
+    conflicts: BTreeMap<String, usize>,
     writes: u64,
     listings: usize,
     clock: SystemClock,
 }
 
 struct Object {
-    /// `None` after a deletion or a conflict.
+    /// `None` after a deletion.
     bytes: Option<Vec<u8>>,
     /// The number of its write. It is also its tag, its version, and its time in a listing.
     number: u64,
@@ -198,8 +206,8 @@ impl Store {
         }
         let must_be_new = habits.conditions.apply(request.field("if-none-match"))?.is_some();
         let tag = habits.conditions.apply(request.field("if-match"))?;
-        if habits.has_conflicts && must_be_new && !self.objects.contains_key(&request.key) {
-            self.write(&request.key, None);
+        if must_be_new && self.conflicts.get(&request.key).copied().unwrap_or(0) < habits.conflicts {
+            *self.conflicts.entry(request.key.clone()).or_default() += 1;
             return Err((409, "ConditionalRequestConflict"));
         }
         let old = self.find(&request.key).map(|(object, _)| object);

@@ -39,7 +39,7 @@ fn providers() -> Vec<(&'static str, Habits, Verdict)> {
     let by_hash = Habits { order: ListOrder::Hash, ..plain };
     let by_time = Habits { order: ListOrder::Time, starts_only_after_objects: true, ..plain };
     vec![
-        ("Amazon with Object Lock", Habits { locks_versions: true, has_conflicts: true, ..versioned }, Works),
+        ("Amazon with Object Lock", Habits { locks_versions: true, conflicts: 2, ..versioned }, Works),
         ("S3 Express", Habits { start_after: Refused, ..by_hash }, Works),
         ("R2", Habits { limits_writes: true, crc32c: Refused, ..plain }, Works),
         ("R2 with a lock", Habits { locks_objects: true, ..plain }, Verdict::Refused("ObjectLocked")),
