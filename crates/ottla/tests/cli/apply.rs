@@ -245,7 +245,7 @@ fn a_person_at_a_terminal_is_asked_about_new_partitions() {
     let shell = Shell::new(broker.address());
     write(&shell, "[topics.a]\npartitions = 2");
     let at_terminal = "ottla topic create a -p 1 >out; echo n | script -qec 'ottla apply f' /dev/null | grep -c 'cannot be removed'";
-    shell.check(at_terminal, "1");
+    shell.check(at_terminal, "1\n[exit 6]");
 }
 
 #[test]
