@@ -1,8 +1,5 @@
 //! The `ottla` binary: flags, signals and printing. The broker itself is `ottla-server`.
 //!
-//! A release does not optimise this crate, and an `async fn` is compiled in the crate that polls it. So functions of other
-//! crates that start tasks or read much data return boxed futures. `docs/internals/build.md` has the details.
-//!
 //! Modules:
 //! - `args` has the flags. `serve`, `temporary`, `init`, `storage`, `bucket`, `drill`, `undelete`, `repair`, `cluster`, `user`, `gateway` and
 //!   `health` are commands.
