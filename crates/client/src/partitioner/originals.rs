@@ -25,7 +25,7 @@ fn partition(partitioner: &mut dyn Partitioner, key: Option<&[u8]>, partitions: 
     partitioner.partition(&choice).unwrap()
 }
 
-/// What the original's program would print for this partitioner.
+/// The partitions that this partitioner chooses, in the format of the original library's recorded output.
 fn print(partitioning: &Partitioning) -> String {
     let mut partitioner = partitioning.partitioner("orders");
     let keys = keys();
@@ -51,7 +51,7 @@ fn print(partitioning: &Partitioning) -> String {
     printed
 }
 
-/// What the original printed for the partitioner with this name.
+/// The original library's recorded output for the partitioner with this name.
 fn original(file: &str, name: &str) -> String {
     let blocks = file.split("\n\n").filter_map(|block| block.split_once('\n'));
     let mut named = blocks.filter(|(first, _)| *first == name);

@@ -1,4 +1,4 @@
-//! What a load costs: processor time beside a single broker, memory, statements and rows.
+//! Measures the cost of a load: CPU time compared with a single broker, memory, statements and rows.
 //!
 //! `OTTLA_CLUSTER_MEGABYTES` sets the size of the load.
 

@@ -1,4 +1,4 @@
-//! What clients see of a partition that has moved, of a broker that stops, and of a new broker.
+//! Tests the responses that clients get when a partition moves, a broker stops, or a new broker joins.
 
 use std::{net::TcpListener, thread, time::Duration};
 

@@ -10,7 +10,7 @@ use crate::{level::ByLevel, queue::Counts};
 /// The shortest time between two reports.
 const EVERY: Duration = Duration::from_secs(60);
 
-/// What was already reported about missing events.
+/// Remembers the last report of missing events, and its time.
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
     told: Missing,

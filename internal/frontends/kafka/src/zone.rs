@@ -76,7 +76,7 @@ impl Context {
     pub(crate) fn stand_ins(&self, view: &ClusterView, brokers: &[Reachable]) -> Vec<i32> {
         let named = self.session.named_zone.borrow();
         let Some(named) = named.as_deref() else { return Vec::new() };
-        // A broker that is no member cannot pass anything on.
+        // Only a member of the cluster can relay batches.
         let cluster = self.broker().ownership().peers();
         if view.nodes.iter().any(|node| node.id != self.identity.node_id && !cluster.is_member(node.id)) {
             return Vec::new();

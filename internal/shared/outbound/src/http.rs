@@ -97,7 +97,7 @@ pub fn check_url(url: &str) -> Result<Uri, UrlError> {
     uri.filter(|it| matches!(it.scheme_str(), Some("http" | "https"))).ok_or(UrlError::Invalid)
 }
 
-/// The start of every HTTP client. It follows no redirect, repeats no request, and ignores the process's variables for proxies.
+/// The builder for every HTTP client. The client follows no redirect, repeats no request, and ignores the process's variables for proxies.
 pub fn client_builder(tls: ClientConfig, proxies: Option<Proxies>) -> ClientBuilder {
     let builder = Client::builder()
         .tls_backend_preconfigured(tls)
@@ -228,7 +228,7 @@ impl HttpClient {
         let builder = client_builder(ClientConfig::clone(&self.tls), self.proxies.as_deref().cloned())
             .user_agent(concat!("ottla/", env!("CARGO_PKG_VERSION")))
             .pool_max_idle_per_host(0)
-            // It ends before the request's time does, so that the caller learns that nothing was sent.
+            // Connecting times out before the request does, so that the caller learns that nothing was sent.
             .connect_timeout(self.timeout - self.timeout / 100);
         // Otherwise a server that does not read would keep the connection open after the request has ended.
         #[cfg(target_os = "linux")]

@@ -14,7 +14,7 @@ pub fn quoted(word: &str) -> String {
     if !word.contains(is_unsafe) {
         return format!("'{}'", word.replace('\'', r"'\''"));
     }
-    // A quote is a number too. In a shell without `$'…'`, such as an old dash, `\'` would end the word.
+    // A quote also gets an octal escape. In a shell without `$'…'`, such as an old dash, `\'` would end the word.
     let escape = |char: char| {
         let text = char.to_string();
         if is_unsafe(char) || matches!(char, '\'' | '\\') {

@@ -2,7 +2,7 @@
 
 use strsim::osa_distance;
 
-/// The distance takes quadratic time, and a client can send a name as long as a request.
+/// Longer names get no suggestion. Comparing two names takes quadratic time, and a client's name can be as long as a request.
 const NAME_BYTES_MAX: usize = 255;
 
 /// The nearest of Ottla's own names, such as those of settings. At most a third of the letters may be wrong.

@@ -31,7 +31,7 @@ pub fn lowest_epoch(now: TimestampMs) -> i32 {
     (now.0.saturating_sub(EPOCH_ZERO_MS) / 1000).clamp(0, EPOCH_MAX) as i32
 }
 
-/// Whether a leader epoch was taken from the clock. Old data has counted ones.
+/// Whether a leader epoch was taken from the clock. In old data, epochs are counted from 0.
 pub fn is_from_clock(epoch: LeaderEpoch) -> bool {
     epoch.0 >= FROM_CLOCK_MIN
 }

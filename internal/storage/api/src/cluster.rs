@@ -274,7 +274,7 @@ pub trait Cluster: fmt::Debug + Send + Sync + 'static {
     /// The calls to a service of this broker, until the storage closes. Without a receiver, they are refused.
     fn serve(&self, service: PeerService) -> mpsc::Receiver<PeerCall>;
 
-    /// Whether a broker is a member. It is `false` for all while this broker is no member.
+    /// Whether a broker is a member. It is `false` for every broker while this one is not a member.
     fn is_member(&self, node: i32) -> bool;
 
     /// Whether a broker is a member, and its release can stand in for all leaders for a client without a zone. Release 0.6 cannot.

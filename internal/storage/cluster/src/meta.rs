@@ -193,7 +193,7 @@ pub struct ObjectRow {
     pub shards: ShardSet,
     /// The length of its directory, which follows the batches.
     pub directory_len: u32,
-    /// A copy of the directory. Old rows of fresh objects lack a long one.
+    /// A copy of the directory. In old rows of fresh objects, it is missing if it is long.
     pub directory: Option<Bytes>,
     /// The batches, if the object is not in the bucket. [`Meta::objects`] returns them empty.
     pub body: Option<Bytes>,

@@ -33,7 +33,7 @@ pub struct Habits {
     pub conditions: Support,
     /// `If-Match` fails even with the right tag.
     pub never_matches_tags: bool,
-    /// So many conditional uploads of each key get the status 409, and store nothing.
+    /// The number of conditional uploads of each key that get the status 409 and store nothing.
     pub conflicts: usize,
     /// The header with a CRC-32C. All stores check an MD5.
     pub crc32c: Support,

@@ -50,7 +50,7 @@ struct Sweep<'a> {
     stopped: StoppedGroups,
 }
 
-/// What the broker knows about the topics of one group.
+/// One group's offsets, and the topics that it reads.
 struct Reading {
     id: Arc<str>,
     offsets: Vec<OffsetRow>,

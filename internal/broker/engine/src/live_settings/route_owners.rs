@@ -1,6 +1,6 @@
 //! The users who have set up schedules and dead-letter routes.
 //!
-//! An owner is no setting of its topic or group: pending records outlive those settings.
+//! An owner is not a setting of its topic or group, because pending records outlive those settings.
 //! So the store has each owner as the settings of a group with a reserved id.
 
 use std::sync::Arc;

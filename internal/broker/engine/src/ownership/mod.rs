@@ -32,7 +32,7 @@ use crate::{LiveSettings, Topic, settings::BrokerSettings};
 const OTHER_BROKERS_WAIT_MAX: Duration = Duration::from_secs(2);
 /// The call that asks another broker to catch up.
 pub(crate) const CATCH_UP: &str = "catch up";
-/// The call with which a broker of 0.6.0 asks whether this one knows `retention.wait.for.groups`. Yes is an empty answer.
+/// The call with which a broker of 0.6.0 asks whether this one knows `retention.wait.for.groups`. An empty answer means yes.
 pub(crate) const AWAITS_GROUPS: &str = "awaits groups";
 /// The call that asks whether a broker knows `errors.deadletterqueue.source.topics`, which release 0.6 lacks.
 pub(crate) const PROTECTS_LETTERS: &str = "protects letters";
@@ -121,7 +121,7 @@ impl Ownership {
     }
 
     /// Groups the brokers that may serve readers by zone, from their ids and zones. Also returns how many replicas each partition
-    /// must show at least. Only leaders serve readers while this broker is no member.
+    /// must show at least. Only leaders serve readers while this broker is not a member.
     pub fn reading_zones<'a>(
         &self,
         brokers: impl Iterator<Item = (i32, Option<&'a str>)>,

@@ -23,7 +23,7 @@ pub(super) const COMMIT: &str = concat!(
     " FROM counted"
 );
 
-/// The number of an incarnation's commits. One that has joined before `commit_count` existed has counted in `life`.
+/// The number of an incarnation's commits. If it joined before `commit_count` existed, its count is in `life`.
 pub(super) const COUNT: &str =
     "SELECT greatest(commits, (SELECT commits FROM commit_count WHERE life = $1 ORDER BY span DESC LIMIT 1))
      FROM life WHERE life = $1";

@@ -79,7 +79,7 @@ pub(super) async fn migrate(connection: &Connection, schema: &Schema, may_migrat
     let steps = [raise].into_iter().chain(missing.iter().map(Migration::block)).chain(optional_steps());
     let transactions = steps.map(|it| format!("BEGIN; SET LOCAL synchronous_commit = off; {it}; COMMIT;"));
     connection.client.batch_execute(&String::from_iter(transactions)).await?;
-    // One may have joined before the trigger existed.
+    // An older broker may have joined before the trigger existed.
     refuse_older_brokers(connection).await
 }
 
@@ -104,7 +104,7 @@ fn migrations() -> Vec<Migration> {
         table("registry", include_str!("registry.sql")),
         table("parcel", include_str!("calls.sql")),
         table("former_topic", include_str!("former_topic.sql")),
-        // Of 0.4.0. The foreign key goes with `broker` when an older dump replaces that.
+        // Added in 0.4.0. The foreign key goes with `broker` when an older dump replaces that.
         Migration {
             is_done: "EXISTS (SELECT FROM pg_constraint WHERE conname = 'commit_right_life_fkey' AND confrelid = 'broker'::regclass)".into(),
             locks: "LOCK TABLE broker IN SHARE ROW EXCLUSIVE MODE;",
@@ -116,7 +116,7 @@ fn migrations() -> Vec<Migration> {
             consent: Some("allow_new_tables"),
             needs_owners: false,
         },
-        // Of 0.4.0, without a bucket. Creating the tables takes the most time, and blocks nobody. So it has a transaction of its own.
+        // Added in 0.4.0, for a cluster without a bucket. Creating the tables takes the most time, and blocks nobody. So it has a transaction of its own.
         for_chunks("chunk_1", "", layout::create_chunk_tables()),
         // A parallel dump fails if somebody waits for an exclusive lock. This lock detects a dump without waiting.
         for_chunks(
@@ -124,7 +124,7 @@ fn migrations() -> Vec<Migration> {
             "IF to_regclass('reserve') IS NOT NULL THEN LOCK TABLE reserve NOWAIT; END IF;",
             layout::create_list(),
         ),
-        // Of 0.6.0. It adds a column too, so an operator who has allowed the other tables has not prepared for it.
+        // Added in 0.6.0. It adds a column too, so an operator who has allowed the other tables has not prepared for it.
         Migration {
             is_done: "EXISTS (SELECT FROM pg_trigger WHERE tgname = 'stamp_deletes' AND tgrelid = 'group_offset'::regclass)".into(),
             locks: "LOCK TABLE group_offset;",

@@ -30,7 +30,7 @@ pub enum Library {
     Sarama,
 }
 
-/// What the members of a group share.
+/// The state that all members of a group share.
 pub struct Group {
     /// It is the client id, too.
     pub id: &'static str,
