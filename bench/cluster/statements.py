@@ -17,7 +17,7 @@ INSERT INTO broker SELECT n, n, 'a', '{PLAINTEXT}', ARRAY['broker-' || n], '{909
 INSERT INTO life SELECT life FROM broker;
 INSERT INTO commit_right SELECT life FROM broker;
 INSERT INTO commit_count SELECT life FROM broker;
-INSERT INTO counter SELECT kind || node, life FROM broker, unnest('{calls:,format 2:}'::text[]) kind;
+INSERT INTO counter SELECT kind || node, life FROM broker, unnest('{format 2:,format 3:,calls:,lends:,repeats:,stands in:}'::text[]) kind;
 INSERT INTO counter VALUES ('plan', 1);
 INSERT INTO fact SELECT 'traffic:' || node, repeat('x', 70)::bytea FROM broker;
 INSERT INTO fact VALUES ('plan', repeat('x', 12700)::bytea);
@@ -29,11 +29,11 @@ SHARD = "'1" + "0" * 1023 + "'"
 OBJECT = f"ARRAY[nextval('log_number')], '{{0}}', '{{1000}}', '{{0}}', ARRAY[{SHARD}::varbit], '{{1}}', '{{x}}'"
 # For each statement: its file, the text before it, and its arguments.
 STATEMENTS = {
-    "heartbeat": ("meta.rs", "fn heartbeat(", "(1, 'normal')"),
-    "roster": ("meta.rs", "fn roster(", "(1)"),
+    "heartbeat": ("brokers.rs", "fn heartbeat(", "(1, 'normal')"),
+    "roster": ("brokers.rs", "fn roster(", "(1)"),
     "markers": ("transactions.rs", "fn markers(", f"({SHARD})"),
     "commit": ("commits.rs", "const COMMIT:", f"(1, {OBJECT}, ARRAY[repeat('x', 1000)::bytea], 0)"),
-    "logs of a shard": ("meta.rs", "fn logs(", f"({SHARD}, 0)"),
+    "logs of a shard": ("logs.rs", "fn read(", f"({SHARD}, 0)"),
     "count of partitions": ("balance.rs", "fn count_partitions(", ""),
 }
 
