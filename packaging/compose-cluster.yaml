@@ -19,6 +19,9 @@ x-broker: &broker
     OTTLA_SET_REGISTRY_LISTEN: ":8081"
     OTTLA_SET_REGISTRY_SECURITY: ${REGISTRY_SECURITY:-tls}
     AWS_ENDPOINT_URL: http://s3:9000
+    # Docker passes the proxy of its client to each container.
+    NO_PROXY: s3
+    no_proxy: s3
     AWS_ACCESS_KEY_ID: example
     AWS_SECRET_ACCESS_KEY: example-secret
   depends_on:

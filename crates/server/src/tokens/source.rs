@@ -175,8 +175,10 @@ mod tests {
         is_trusted: bool,
         variables: &[(String, String)],
     ) -> Result<Keys, SourceError> {
-        let certificate = rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();
-        let other = rcgen::generate_simple_self_signed(["localhost".into()]).unwrap();
+        // No proxy carries a request for localhost.
+        let host = if variables.is_empty() { "localhost" } else { "provider.test" };
+        let certificate = rcgen::generate_simple_self_signed([host.into()]).unwrap();
+        let other = rcgen::generate_simple_self_signed([host.into()]).unwrap();
         let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(certificate.signing_key.serialize_der()));
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = ServerConfig::builder_with_provider(provider)
@@ -202,7 +204,7 @@ mod tests {
         });
         let trusted = if is_trusted { certificate.cert } else { other.cert };
         let roots = vec![trusted.der().clone()];
-        let keys = Source::https(&format!("https://localhost:{port}/keys"), roots, variables).read();
+        let keys = Source::https(&format!("https://{host}:{port}/keys"), roots, variables).read();
         server.join().unwrap();
         keys
     }
@@ -219,7 +221,9 @@ mod tests {
             let head = Vec::from_iter(lines.take_while(|line| !line.is_empty())).join("\n");
             sender.send(head.clone()).unwrap();
             write!(client, "HTTP/1.1 200 -\r\n\r\n").unwrap();
-            let server = TcpStream::connect(head.split(' ').nth(1).unwrap()).unwrap();
+            let server =
+                TcpStream::connect(head.split(' ').nth(1).unwrap().replace("provider.test", "127.0.0.1"))
+                    .unwrap();
             thread::scope(|scope| {
                 scope.spawn(|| io::copy(&mut &client, &mut &server));
                 let _ = io::copy(&mut &server, &mut &client);
@@ -229,7 +233,7 @@ mod tests {
         let document = Issuer::new("k1").document().into_bytes();
         assert!(answer("200 OK", document, true, &variables).unwrap().has_id("k1"));
         let head = heads.try_recv().unwrap();
-        assert!(head.starts_with("CONNECT localhost:") && head.contains("Basic bWU6c2VjcmV0"), "{head}");
+        assert!(head.starts_with("CONNECT provider.test:") && head.contains("Basic bWU6c2VjcmV0"), "{head}");
     }
 
     #[test]

@@ -265,7 +265,7 @@ impl HttpClient {
             _ => innermost(&error).to_string(),
         };
         let has_proxy = self.proxies.as_ref().is_some_and(|it| it.applies_to(url));
-        let why = if has_proxy { format!("through the proxy: {why}") } else { why };
+        let why = if has_proxy { Proxies::explain(&why) } else { why };
         HttpError::NotConnected { why, certificate }
     }
 

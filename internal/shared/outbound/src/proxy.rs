@@ -1,6 +1,6 @@
 //! The usual variables for proxies. Only an `http://` proxy is used, and a failing one is never bypassed.
 
-use std::{fmt, net::Ipv4Addr, sync::Arc};
+use std::{fmt, net::IpAddr, sync::Arc};
 
 use hyper_util::client::proxy::matcher::Matcher;
 use reqwest::{Proxy, Url};
@@ -38,16 +38,27 @@ impl Proxies {
         Self { direct: urls.filter_map(|url| url.parse().ok()).collect(), ..self }
     }
 
+    /// The message for a connection through a proxy that has failed for this reason.
+    pub fn explain(reason: &str) -> String {
+        format!("through the proxy: {reason}; to connect directly, add the host to NO_PROXY")
+    }
+
     /// Whether the requests for a URL go through a proxy.
     pub fn applies_to(&self, url: &Url) -> bool {
-        // The services that give a machine or a container its credentials have such addresses.
-        let is_link_local = url.host_str().is_some_and(|host| {
-            host == "metadata.google.internal" || host.parse::<Ipv4Addr>().is_ok_and(|ip| ip.is_link_local())
-        });
         let proxy = url.as_str().parse().ok().and_then(|uri| self.matcher.intercept(&uri));
         proxy.is_some_and(|it| it.uri().scheme_str() == Some("http"))
-            && !is_link_local
+            && !url.host_str().is_some_and(is_local)
             && self.direct.iter().all(|it| it.origin() != url.origin())
+    }
+}
+
+/// Whether a proxy would reach another server than this machine does. The services that give a machine or a container its
+/// credentials have link-local addresses.
+fn is_local(host: &str) -> bool {
+    match host.trim_matches(['[', ']']).parse() {
+        Ok(IpAddr::V4(address)) => address.is_loopback() || address.is_link_local(),
+        Ok(IpAddr::V6(address)) => address.is_loopback(),
+        Err(_) => matches!(host, "localhost" | "metadata.google.internal"),
     }
 }
 

@@ -1,6 +1,7 @@
 //! A server with the API of S3: MinIO or SeaweedFS.
 
 use std::{
+    fmt::Display,
     fs,
     io::{self, Read, Write},
     net::{SocketAddr, TcpStream},
@@ -64,7 +65,7 @@ impl S3Server {
     }
 
     /// The same for the address of a proxy.
-    pub fn variables_at(address: SocketAddr) -> Vec<(String, String)> {
+    pub fn variables_at(address: impl Display) -> Vec<(String, String)> {
         let endpoint = format!("http://{address}");
         let variables = [
             ("AWS_ENDPOINT_URL", &*endpoint),

@@ -120,24 +120,24 @@ fn the_variables_decide_which_servers_get_the_proxy() {
         ("http://tokens.test:81/b", false),
         ("http://tokens.test/a", true),
         ("http://169.254.1.1", false),
+        ("http://localhost:9000/a", false),
+        ("http://127.0.0.2:9000", false),
+        ("http://[::1]:9000", false),
     ] {
         assert_eq!(proxies.applies_to(&url.parse().unwrap()), expected, "{url}");
     }
 }
 
 #[test]
-fn a_failing_proxy_is_reported_and_not_bypassed() {
-    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+fn a_failing_proxy_is_reported() {
     let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let variables = [("HTTPS_PROXY".into(), format!("http://me:secret@{}", proxy.local_addr().unwrap()))];
     thread::spawn(move || drop(proxy.accept()));
     let client =
         HttpClient::new(Vec::new(), Duration::from_secs(30), 4).with_proxies(Proxies::new(&variables, &[]));
-    let url = format!("https://{}/secret", server.local_addr().unwrap());
-    let error = client.get(&url, "*/*", None).unwrap_err().to_string();
+    let error = client.get("https://server.test/secret", "*/*", None).unwrap_err().to_string();
     assert!(error.starts_with("through the proxy: ") && !error.contains("secret"), "{error}");
-    server.set_nonblocking(true).unwrap();
-    assert!(server.accept().is_err());
+    assert!(error.ends_with("add the host to NO_PROXY"), "{error}");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The calls to S3.
 
-use std::net::SocketAddr;
+use std::fmt::Display;
 
 use futures_util::{StreamExt, stream};
 use ottla_storage_cluster::{
@@ -20,7 +20,7 @@ use super::{
 };
 
 /// A new prefix behind this address, with more variables.
-fn s3_at(address: SocketAddr, more: &[(&str, String)]) -> S3 {
+fn s3_at(address: impl Display, more: &[(&str, String)]) -> S3 {
     let more = more.iter().map(|(name, value)| ((*name).into(), value.clone()));
     let variables = S3Server::variables_at(address).into_iter().chain(more).collect();
     S3::new(&S3Options { url: MINIO.new_url(), variables, uses_instance_role: false }).unwrap()
@@ -149,32 +149,27 @@ async fn variables_may_end_with_a_line_break() {
 
 #[tokio::test]
 #[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
-async fn the_variables_for_proxies_are_followed() {
-    for (no_proxy, expected) in [("example.com", 1), ("127.0.0.0/8", 0)] {
+async fn a_proxy_carries_the_requests_unless_the_bucket_is_on_loopback() {
+    for (endpoint, expected) in [("bucket.test".into(), 1), (MINIO.address().to_string(), 0)] {
         let relay = Relay::refusing("nothing").await;
-        let variables =
-            [("http_proxy", format!("http://me:secret@{}", relay.address)), ("NO_PROXY", no_proxy.into())];
-        let s3 = s3_at(MINIO.address(), &variables);
+        let s3 = s3_at(&endpoint, &[("http_proxy", format!("http://me:secret@{}", relay.address))]);
         s3.put("a", vec!["text".into()]).await.unwrap();
         assert_eq!(s3.get("a", 0..9).await.unwrap(), "text");
-        assert_eq!(relay.count("proxy-authorization: basic").min(1), expected, "{no_proxy}");
+        assert_eq!(relay.count("proxy-authorization: basic").min(1), expected, "{endpoint}");
     }
 }
 
 #[tokio::test]
-async fn a_failing_proxy_is_reported_and_not_bypassed() {
-    let store = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+async fn a_failing_proxy_is_reported() {
     // Nothing listens on the port of a socket that is only bound.
     let proxy = tokio::net::TcpSocket::new_v4().unwrap();
     proxy.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let mut variables = Vec::from_iter(S3Server::variables_at(store.local_addr().unwrap()));
+    let mut variables = Vec::from_iter(S3Server::variables_at("bucket.test"));
     variables.push(("HTTP_PROXY".into(), format!("http://me:secret@{}", proxy.local_addr().unwrap())));
     let s3 =
         S3::new(&S3Options { url: "s3://bucket/a".into(), variables, uses_instance_role: false }).unwrap();
     let error = s3.get("a", 0..9).await.unwrap_err().to_string();
     assert!(error.contains("through the proxy: ") && !error.contains("secret"), "{error}");
-    store.set_nonblocking(true).unwrap();
-    assert!(store.accept().is_err());
 }
 
 /// A store whose answer, a status and a body, follows from the first line of the request.

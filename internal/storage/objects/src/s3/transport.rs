@@ -55,8 +55,7 @@ impl Transport {
         // The user sees only the innermost cause, so that must name the proxy.
         let cause = iter::successors(error.source(), |&it| it.source()).last();
         let cause = cause.map(ToString::to_string).unwrap_or_default();
-        let why = format!("through the proxy: {cause}; to connect directly, add the host to NO_PROXY");
-        HttpError::new(HttpErrorKind::Connect, io::Error::other(why))
+        HttpError::new(HttpErrorKind::Connect, io::Error::other(Proxies::explain(&cause)))
     }
 }
 
