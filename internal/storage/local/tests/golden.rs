@@ -213,7 +213,7 @@ fn damaged_rows_of_transactions_are_reported() {
 }
 
 #[test]
-fn a_command_for_users_keeps_the_format_of_the_last_release() {
+fn a_command_for_users_does_not_rebuild_the_database() {
     let dir = tempfile::tempdir().unwrap();
     copy(&golden().join("v4"), dir.path());
     drop(ottla_storage_tools::IdleState::open(dir.path()).unwrap());

@@ -64,16 +64,6 @@ pub enum FileHeaderError {
 }
 
 impl FileHeader {
-    /// Whether the file's version can record batches that have bypassed the WAL.
-    pub fn allows_runs(&self) -> bool {
-        self.version >= 2
-    }
-
-    /// Whether the file's version lets batches share a block with the directory of their record.
-    pub fn allows_packing(&self) -> bool {
-        self.version >= 3
-    }
-
     /// Writes the header into the first block of a file.
     pub fn encode(&self, block: &mut [u8]) {
         block.fill(0);

@@ -10,7 +10,7 @@ use std::{
 };
 
 use ottla_storage::DiskFile;
-use ottla_storage_files::wal::WalFile;
+use ottla_storage_files::wal::{VERSION, WalFile};
 
 use crate::wal::Ring;
 
@@ -34,9 +34,9 @@ impl ActiveFile {
         Self { buffered: ring.open_buffered(&file), file, position, sent: position, is_synced: true }
     }
 
-    /// Whether a record of this length fits.
+    /// Whether the file takes a record of this length. A file of an older version takes none.
     pub(super) fn fits(&self, len: u64) -> bool {
-        self.position + len <= self.file.header.file_len
+        self.file.header.version == VERSION && self.position + len <= self.file.header.file_len
     }
 
     /// Whether all records are durable.

@@ -99,7 +99,7 @@ impl Commit {
         let count = self.placements.len() + self.log_starts.len();
         let directory_end = RecordHeader::unpadded_len(count);
         let packed_len = directory_end + self.placements.iter().map(Placement::stored_len).sum::<usize>();
-        let is_packed = file.allows_packing() && packed_len <= PACKED_BYTES_MAX;
+        let is_packed = packed_len <= PACKED_BYTES_MAX;
         let head_len = (if is_packed { packed_len } else { directory_end }).next_multiple_of(BLOCK);
         if buffer.len() < head_len {
             *buffer = Piece::standalone(head_len);

@@ -39,11 +39,8 @@ fn work(writer: &mut WalWriter, log_starts: &mut Vec<NewLogStart>) -> io::Result
         let controls = writer.inbox.take_controls();
         writer.take_batches();
         stopping |= handle_controls(writer, controls, log_starts)?;
-        if writer.active.as_ref().is_none_or(|active| active.file.header.allows_runs()) {
-            let advanced = writer.bypass.advance(&mut writer.backlog, &mut writer.sequencer);
-            advanced
-                .inspect_err(|error| writer.faults.report(&format!("writing a segment failed: {error}")))?;
-        }
+        let advanced = writer.bypass.advance(&mut writer.backlog, &mut writer.sequencer);
+        advanced.inspect_err(|error| writer.faults.report(&format!("writing a segment failed: {error}")))?;
         if has_changes(writer, log_starts) {
             commit(writer, log_starts)?;
             if !has_changes(writer, log_starts) {

@@ -14,7 +14,6 @@ use rusqlite::{Connection, Row, Rows, params};
 
 use super::{
     error::RequestError,
-    schema,
     statements::{first_value, run},
 };
 
@@ -231,9 +230,6 @@ fn put_group(db: &Connection, row: &GroupRow) -> Result<(), RequestError> {
     )?;
     let empty_since = row.empty_since.map(TimestampMs::get);
     let kind = if row.kind == GroupKind::Classic { row.kind } else { GroupKind::Consumer };
-    if kind != row.kind {
-        schema::require_version_7(db)?;
-    }
     put.execute(params![&*row.id, kind.name(), row.epoch, row.protocol_type, &*row.state, empty_since])?;
     Ok(())
 }

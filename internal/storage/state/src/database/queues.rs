@@ -10,7 +10,7 @@ use ottla_storage::{
 };
 use rusqlite::{Connection, OptionalExtension, Row, Rows, params};
 
-use super::{error::RequestError, offsets, repeats::Repeats, schema, statements::run};
+use super::{error::RequestError, offsets, repeats::Repeats, statements::run};
 
 pub(super) fn change(
     db: &Connection,
@@ -51,7 +51,6 @@ pub(super) fn change(
 }
 
 fn put(db: &Connection, row: &ShareRow) -> Result<(), RequestError> {
-    schema::require_version_7(db)?;
     write(db, "INSERT OR REPLACE INTO shares VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9)", row).map(drop)
 }
 
@@ -145,7 +144,6 @@ fn count(db: &Connection, route: &RouteRow, records: i64, bytes: i64) -> Result<
 }
 
 fn add(db: &Connection, route: &RouteRow, records: &[PendingRecord]) -> Result<(), RequestError> {
-    schema::require_version_7(db)?;
     let number =
         count(db, route, records.len() as i64, records.iter().map(|it| it.batch.len() as i64).sum())?;
     let mut insert = db.prepare_cached("INSERT INTO forwards (lane, due, batch) VALUES (?1, ?2, ?3)")?;

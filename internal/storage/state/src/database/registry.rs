@@ -50,7 +50,7 @@ pub(super) fn skip_ids(copy: &Connection, restored_at: Option<TimestampMs>) -> R
     schema::add_registry(copy)?;
     let skip = SchemaChange::skipping_ids(highest_id(copy)?, restored_at);
     // The copy keeps its version, because a broker without a registry may ignore this row.
-    insert(copy, skip.as_slice())
+    append(copy, skip.as_slice())
 }
 
 /// The highest schema id, or 0.
@@ -65,11 +65,6 @@ fn revision(db: &Connection) -> Result<u64, RequestError> {
 }
 
 fn append(db: &Connection, changes: &[SchemaChange]) -> Result<(), RequestError> {
-    schema::require_version_7(db)?;
-    insert(db, changes)
-}
-
-fn insert(db: &Connection, changes: &[SchemaChange]) -> Result<(), RequestError> {
     let mut insert = db.prepare_cached("INSERT OR REPLACE INTO registry VALUES (?1, ?2, ?3, ?4, ?5, ?6)")?;
     for (revision, SchemaChange { key, head, body }) in (revision(db)? + 1..).zip(changes) {
         let (kind, subject, number) = key.columns();

@@ -189,7 +189,7 @@ CREATE TABLE pending_offsets (
 CREATE INDEX pending_offsets_by_transaction ON pending_offsets (transaction_number);
 ";
 
-/// The tables of queues. A database of version 6 may lack them, and Ottla 0.2.0 ignores them.
+/// The tables of queues. A database of version 6 may lack them.
 const QUEUES: &str = "
 CREATE TABLE shares (
     group_id TEXT NOT NULL,
@@ -233,15 +233,8 @@ CREATE TABLE registry (
 ) STRICT;
 ";
 
-/// The newest format version. It has the tables of version 7, and its pages have trailers.
+/// The newest format version. It has the tables of versions 6 and 7, and its pages have trailers.
 pub(super) const NEWEST: usize = TRAILERS_VERSION;
-
-/// Version 7 may have ordered topics, queues, streams groups and schemas. The first of those raises a database that has no
-/// trailers yet, so that Ottla 0.2.0 refuses it.
-pub(super) fn require_version_7(db: &Connection) -> rusqlite::Result<()> {
-    let version: i64 = db.prepare_cached("PRAGMA user_version")?.query_row([], |row| row.get(0))?;
-    if version < 7 { db.execute_batch(&set_version(7)) } else { Ok(()) }
-}
 
 /// The statements that store a format version.
 pub(super) fn set_version(version: usize) -> String {

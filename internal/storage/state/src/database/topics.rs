@@ -11,7 +11,6 @@ use rusqlite::{Connection, params};
 
 use super::{
     error::RequestError,
-    schema,
     statements::{first_value, run},
 };
 
@@ -43,7 +42,6 @@ pub(super) fn create_ordered(
             return Ok(Err(name.clone()));
         }
     }
-    schema::require_version_7(db)?;
     Ok(Ok([insert_new(db, topic)?, insert_new(db, view)?]))
 }
 

@@ -72,7 +72,7 @@ fn a_file_that_a_shell_has_open_is_not_replaced() {
         assert!(schema::has_queues(&shell).unwrap());
         assert!(change(&fixture.open()));
         drop(shell);
-        assert_eq!(summary(&fixture.path()), (7, topics));
+        assert_eq!(summary(&fixture.path()), (6, topics));
         drop(fixture.open());
         assert_eq!(summary(&fixture.path()), (8, topics));
     }
