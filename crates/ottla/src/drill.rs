@@ -25,6 +25,7 @@ use ottla_storage_bucket::{
     cuts::{Target, show_time},
     restore::RestoreOptions,
 };
+use ottla_text::amounts::counted;
 use tokio::task::spawn_blocking;
 
 use crate::{args::DrillArgs, bucket, progress, serve::raise_file_limit, storage};
@@ -124,10 +125,7 @@ fn report(url: &str, server: &DrillServer, age_ms: i64, groups: Table, format: F
     }
     let problems = String::from_iter(restored.lost.iter().map(|it| format!("problem: {}\n", escaped(it))));
     let verdict = if problems.is_empty() { "no problems" } else { "the backup is incomplete" };
-    parts.push(format!(
-        "{problems}Read {records} {}: {verdict}.\n",
-        if records == 1 { "record" } else { "records" }
-    ));
+    parts.push(format!("{problems}Read {}: {verdict}.\n", counted(records, "record")));
     parts.join("\n")
 }
 

@@ -2,6 +2,7 @@
 
 use ottla_engine::settings::{Value, variables::name_for};
 use ottla_storage::bucket_folder;
+use ottla_text::spelling::nearest_within;
 
 use super::{
     Config, ConfigError, Host, Layer, Place, cluster,
@@ -124,9 +125,8 @@ pub(super) fn refuse_ignored_key(config: &Config, machine: &impl Host) -> Result
 /// Whether an unknown name is probably meant as [`KEY_FILE`].
 pub(super) fn resembles_key_file(name: &str) -> bool {
     let letters = name.to_ascii_lowercase().replace(['.', '_', '-'], "");
-    let is_typo =
-        |meant: &str| meant.len().abs_diff(letters.len()) <= 2 && strsim::osa_distance(meant, &letters) <= 2;
-    letters.contains("bucketkey") || letters.contains("bucketencrypt") || is_typo("bucketkeylocation")
+    let is_typo = nearest_within(&letters, ["bucketkeylocation"], 2).is_some();
+    letters.contains("bucketkey") || letters.contains("bucketencrypt") || is_typo
 }
 
 /// No store takes such a URL. It is refused here, because logs and `--show-config` show the URL of a bucket.

@@ -11,7 +11,10 @@ use std::{
 };
 
 use ottla_engine::settings::{BROKER, KAFKA_NAMES, Setting, nearest};
-use ottla_text::properties::{self, Property};
+use ottla_text::{
+    properties::{self, Property},
+    spelling::nearest_within,
+};
 
 use super::{
     ConfigError, Place, Placed,
@@ -205,8 +208,7 @@ fn misspelled_security(name: &str) -> Option<&'static str> {
     let own = of_listener(name).map_or(name, |(_, own)| own);
     // A password that is missing keeps a file closed.
     let matters = |ours: &&str| is_of_security(ours) && !ours.ends_with(".password");
-    let mut ours = BROKER.iter().map(|setting| setting.name).filter(matters);
-    ours.find(|ours| ours.len().abs_diff(own.len()) <= 2 && strsim::osa_distance(ours, own) <= 2)
+    nearest_within(own, BROKER.iter().map(|setting| setting.name).filter(matters), 2)
         .or_else(|| resembles_key_file(name).then_some(KEY_FILE))
 }
 

@@ -7,6 +7,7 @@
 use std::io::{self, Write};
 
 use base64::{display::Base64Display, prelude::BASE64_STANDARD};
+use ottla_text::amounts::counted;
 use serde::Serialize;
 
 use crate::{Headers, JsonHash, Record};
@@ -84,10 +85,10 @@ pub fn csv_cell(out: &mut impl Write, text: &str) -> io::Result<bool> {
 
 /// The warning after the records of a CSV file, if some are not exact. The partition and the offset are those of the first.
 pub fn guard_warning(count: u64, partition: usize, offset: i64) -> String {
-    let records = if count == 1 { "record" } else { "records" };
+    let records = counted(count, "record");
     format!(
         "the file is not exact: to guard against formulas, it adds an apostrophe before some of the signs = + - @ \
-         in {count} {records}, first at offset {offset} of partition {partition}. JSON Lines has the exact text"
+         in {records}, first at offset {offset} of partition {partition}. JSON Lines has the exact text"
     )
 }
 

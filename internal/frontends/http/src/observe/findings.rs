@@ -17,6 +17,7 @@ use ottla_health::{
     shortened,
 };
 use ottla_storage::GroupKind;
+use ottla_text::amounts::counted;
 use serde_json::{Map, Value, json};
 
 use super::{disk, facts::Facts};
@@ -272,7 +273,7 @@ impl Findings<'_> {
                 }
                 (_, lag) => {
                     let bound = if total.is_incomplete() { "at least " } else { "" };
-                    format!("is {bound}{lag} {} behind", if lag == 1 { "record" } else { "records" })
+                    format!("is {bound}{} behind", counted(lag, "record"))
                 }
             };
             // Clients choose names, so there is no command if a name is not safe to paste into a terminal.

@@ -54,6 +54,7 @@ use ottla_storage_local::{
 };
 use ottla_storage_state::{AdoptingDb, write_topic_list};
 use ottla_storage_tools::{RESTORE_NOTE, RestoreNote, inspect::disk_warning, target::fence_clients};
+use ottla_text::amounts::counted;
 
 pub use self::{
     check::{Checked, check},
@@ -373,8 +374,7 @@ impl Losses {
 
 impl fmt::Display for Restored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let topics = if self.topics == 1 { "topic" } else { "topics" };
-        write!(f, "{} {topics} as of {}", self.topics, show_time(self.time))
+        write!(f, "{} as of {}", counted(self.topics, "topic"), show_time(self.time))
     }
 }
 

@@ -53,6 +53,7 @@ use ottla_storage_files::{
 };
 use ottla_storage_local::{KnownLogs, RealDisk, STATE_FILE, StateDb, formats::known_logs};
 use ottla_storage_state::{AdoptingDb, ReadOnlyStateDb, check_database, write_topic_list};
+use ottla_text::amounts::counted;
 
 use self::{
     damage::finding_of,
@@ -98,7 +99,7 @@ pub struct BackupSummary {
 impl fmt::Display for BackupSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { topics, bytes, .. } = self;
-        write!(f, "{topics} {}, {bytes} bytes", if *topics == 1 { "topic" } else { "topics" })
+        write!(f, "{}, {bytes} bytes", counted(topics, "topic"))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use jiff::Timestamp;
 use ottla_client::Admin;
+use ottla_text::amounts::counted;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -111,8 +112,7 @@ pub async fn cancel(CancelFlags { jobs, all, consent }: CancelFlags, context: &C
         call["after"] = next.into();
     }
     let table = Table::of(&["topic", "cancelled"], [row![jobs.topic, cancelled]]);
-    let noun = if cancelled == 1 { "job" } else { "jobs" };
-    context.print_changes(&table, |row| format!("Cancelled {} {noun} of {}.", row[1], row[0]))
+    context.print_changes(&table, |row| format!("Cancelled {} of {}.", counted(cancelled, "job"), row[0]))
 }
 
 /// Warns unless the broker knows that a deleted topic with a schedule has left no jobs.
