@@ -5,79 +5,21 @@ Needs Linux, Postgres's programs and confluent-kafka. All servers listen on loop
 """
 
 import argparse
-import glob
 import os
 import signal
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from contextlib import ExitStack, suppress
-from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from confluent_kafka import Producer
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "compat/suites"))
-import launcher
-from launcher import free_address, ottla_command
-
-POSTGRES = os.environ.get("POSTGRES_BIN") or max(glob.glob("/usr/lib/postgresql/*/bin"), default="/usr/bin")
-POSTGRES_USER = "postgres" if os.getuid() == 0 else None
-until = partial(launcher.until, seconds=240, pause_seconds=0.5)
-
-
-def sql(address: str, text: str) -> str:
-    command = [f"{POSTGRES}/psql", "-XAt", f"postgres://ottla@{address}/postgres?connect_timeout=5", "-c", text]
-    return subprocess.run(command, capture_output=True, text=True).stdout.strip()
-
-
-class Machine:
-    """The processes of one machine: those that it has started, and their children."""
-
-    def __init__(self, stack: ExitStack, options: argparse.Namespace) -> None:
-        self.options = options
-        self.directory = Path(stack.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True))).resolve()
-        self.directory.chmod(0o777)
-        self.children: list[subprocess.Popen[bytes]] = []
-        stack.callback(self.kill)
-
-    def start(self, command: list[str], user: str | None = POSTGRES_USER) -> subprocess.Popen[bytes]:
-        output = None if self.options.verbose else subprocess.DEVNULL
-        variables = {"HOME": str(self.directory), "PATH": os.environ["PATH"]}
-        self.children.append(subprocess.Popen(command, cwd=self.directory, env=variables, user=user, stdout=output, stderr=output))
-        return self.children[-1]
-
-    def start_broker(self, node: int, address: str, databases: list[str], *settings: str) -> None:
-        flags = ["--cluster", f"postgres://ottla@{','.join(databases)}/postgres", "--node-id", str(node), *(f"--set={it}" for it in settings)]
-        self.start(ottla_command(*flags, "--listen", address, program=[self.options.ottla]), None)
-        until("a broker", lambda: subprocess.run([self.options.ottla, "topic", "list", "-b", address], capture_output=True).returncode == 0)
-
-    def processes(self) -> list[int]:
-        found = [child.pid for child in self.children if child.poll() is None]
-        for parent in found:
-            children = subprocess.run(["ps", "-o", "pid=", "--ppid", str(parent)], capture_output=True).stdout.split()
-            found.extend(set(map(int, children)) - set(found))
-        return found
-
-    def memory(self) -> int:
-        """The MB of all its processes. Shared pages count once."""
-        kib = 0
-        for process in self.processes():
-            with suppress(OSError, IndexError):
-                kib += int(Path(f"/proc/{process}/smaps_rollup").read_text().split("Pss:")[1].split()[0])
-        return kib * 1024 // 10**6
-
-    def kill(self) -> None:
-        # Stopped processes cannot react to the end of the others.
-        for number in [signal.SIGSTOP, signal.SIGKILL]:
-            for process in self.processes():
-                with suppress(ProcessLookupError):
-                    os.kill(process, number)
-        while self.children:
-            self.children.pop().wait()
+from launcher import free_address
+from machine import POSTGRES, Machine, process_ids, sql, url
 
 
 class Load(threading.Thread):
@@ -128,11 +70,10 @@ def ottla(options: argparse.Namespace, *arguments: str) -> str:
 def sustained(stack: ExitStack, options: argparse.Namespace) -> None:
     postgres, broker = Machine(stack, options), Machine(stack, options)
     database, address = [free_address() for _ in range(2)]
-    postgres.start([f"{POSTGRES}/initdb", "-N", "-U", "ottla", "-A", "trust", "data"]).wait()
-    settings = ["unix_socket_directories=", "shared_preload_libraries=pg_stat_statements", *options.set]
-    postgres.start([f"{POSTGRES}/postgres", "-D", "data", "-h", "127.0.0.1", "-p", database.split(":")[1], *(f"--{it}" for it in settings)])
-    until("Postgres", lambda: sql(database, "SELECT 1"))
-    broker.start_broker(0, address, [database], f"cluster.deletion.delay.ms={options.delay * 1000}", f"log.retention.check.interval.ms={options.check * 1000}")
+    postgres.start_postgres(database, "shared_preload_libraries=pg_stat_statements", *options.set)
+    broker.start_broker(options.ottla, 0, address, url(database), f"--set=cluster.deletion.delay.ms={options.delay * 1000}",
+                        f"--set=log.retention.check.interval.ms={options.check * 1000}")
+    broker.wait_for_broker(address)
     ottla(options, "topic", "create", "load", "--partitions", "12", "--set", f"retention.ms={options.retention * 1000}", "-b", address)
     ottla(options, "topic", "create", "quiet", "--partitions", "12", "-b", address)
     loads = [Load(stack, address, options.megabytes * 200, [5000], options.batch_bytes), Load(stack, address, 2, [100], 16_384, "quiet")]
@@ -145,7 +86,7 @@ def sustained(stack: ExitStack, options: argparse.Namespace) -> None:
     for load in loads:
         load.finish()
     broker.kill()
-    print(ottla(options, "cluster", "check", "--records", "--cluster", f"postgres://ottla@{database}/postgres"), end="")
+    print(ottla(options, "cluster", "check", "--records", "--cluster", url(database)), end="")
     assert not any(load.failed for load in loads), "some records were not acknowledged"
 
 
@@ -160,6 +101,15 @@ class Sample(NamedTuple):
     memory: int
 
 
+def memory_mb(machine: Machine) -> int:
+    """The memory of all its processes. Shared pages count once."""
+    kib = 0
+    for pid in (pid for child in machine.children for pid in process_ids(child)):
+        with suppress(OSError, IndexError):
+            kib += int(Path(f"/proc/{pid}/smaps_rollup").read_text().split("Pss:")[1].split()[0])
+    return kib * 1024 // 10**6
+
+
 def measure_space(options: argparse.Namespace, database: str, load: Load, machines: list[Machine]) -> None:
     began = time.monotonic()
     samples: list[Sample] = []
@@ -172,7 +122,7 @@ def measure_space(options: argparse.Namespace, database: str, load: Load, machin
             now, acknowledged = time.monotonic() - began, len(load.acknowledged) / 200
             expiry = now - options.retention - options.delay
             expired = next((it.acknowledged for it in samples if it.seconds >= expiry > 0), 0)
-            memory = sum(it.memory() for it in machines) if len(samples) % 10 == 0 else samples[-1].memory
+            memory = sum(map(memory_mb, machines)) if len(samples) % 10 == 0 else samples[-1].memory
             samples.append(Sample(now, acknowledged, acknowledged - expired, size, wal, memory))
         top = Sample(*map(max, zip(*samples[first:])))
         cells = [round(top.seconds), round(top.acknowledged), round(load.take_longest(), 2), *map(round, top[2:])]
@@ -196,7 +146,7 @@ def measure_commits(seconds: int, database: str, postgres: Machine) -> None:
     sql(database, "CREATE EXTENSION pg_stat_statements SCHEMA public")
     before = pages()
     hold = f"BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT pg_sleep({seconds + 20})"
-    holder = postgres.start([f"{POSTGRES}/psql", "-X", f"postgres://ottla@{database}/postgres", "-c", hold])
+    holder = postgres.start(f"{POSTGRES}/psql", "-X", url(database), "-c", hold)
     time.sleep(seconds)
     after = pages()
     assert holder.poll() is None, "the snapshot has ended early"

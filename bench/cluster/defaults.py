@@ -6,13 +6,11 @@ Needs Postgres's programs and Java. All servers listen on loopback, and end with
 
 import argparse
 import asyncio
-import glob
 import os
 import re
 import signal
 import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable
@@ -20,26 +18,11 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "compat/suites"))
-from launcher import free_address, free_port, ottla_command, until
+from launcher import free_address, free_port, until
+from machine import Child, Machine, send, sql, succeeds, url
 
-Process = subprocess.Popen[bytes]
-POSTGRES = max(glob.glob("/usr/lib/postgresql/*/bin"), default="/usr/bin")
-POSTGRES_USER = "postgres" if os.getuid() == 0 else None
 BUCKET_DELAY = 0.1
 KEYS = {"AWS_ACCESS_KEY_ID": "benchmark", "AWS_SECRET_ACCESS_KEY": "benchmark"}
-
-
-def succeeds(*command: str) -> bool:
-    return subprocess.run(command, capture_output=True).returncode == 0
-
-
-def send(process: Process, number: int) -> None:
-    """Signals a process and its children."""
-    if process.poll() is None:
-        children = subprocess.run(["ps", "-o", "pid=", "--ppid", str(process.pid)], capture_output=True).stdout.split()
-        for pid in [process.pid, *map(int, children)]:
-            with suppress(ProcessLookupError):
-                os.kill(pid, number)
 
 
 async def relay(port: int, target: int) -> None:
@@ -61,58 +44,30 @@ async def relay(port: int, target: int) -> None:
     await (await asyncio.start_server(serve, "127.0.0.1", port, limit=1 << 20)).serve_forever()
 
 
-class Cluster:
+class Cluster(Machine):
     """Postgres with a synchronous standby if one is wanted, MinIO behind the relay, and brokers."""
 
     def __init__(self, options: argparse.Namespace, stack: ExitStack, has_standby: bool) -> None:
-        self.options, self.stack = options, stack
-        self.directory = stack.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True))
-        os.chmod(self.directory, 0o777)
-        self.ports = [free_port() for _ in range(1 + has_standby)]
-        self.as_postgres("initdb", "-N", "-U", "ottla", "-A", "trust", "0")
-        self.primary = self.start_postgres(0)
+        super().__init__(stack, options)
+        self.databases = [free_address() for _ in range(1 + has_standby)]
+        self.primary = self.start_postgres(self.databases[0])
         if has_standby:
-            self.as_postgres("pg_basebackup", "-NR", "-c", "fast", "-D", "1", "-d", self.url(self.ports[:1]))
-            self.start_postgres(1)
-            self.sql(0, "ALTER SYSTEM SET synchronous_standby_names = '*'")
-            self.sql(0, "SELECT pg_reload_conf()")
+            self.start_postgres(self.databases[1], primary=self.databases[0])
+            sql(self.databases[0], "ALTER SYSTEM SET synchronous_standby_names = '*'")
+            sql(self.databases[0], "SELECT pg_reload_conf()")
         minio, self.bucket_port = free_port(), free_port()
         os.makedirs(f"{self.directory}/s3/bucket")
         login = {"MINIO_ROOT_USER": "benchmark", "MINIO_ROOT_PASSWORD": "benchmark", "MINIO_BROWSER": "off", "MINIO_UPDATE": "off"}
-        self.start([options.minio, "server", "s3", "--address", f"127.0.0.1:{minio}"], login)
+        self.start(options.minio, "server", "s3", "--address", f"127.0.0.1:{minio}", variables=login)
         until("MinIO", lambda: succeeds("curl", "-sf", f"http://127.0.0.1:{minio}/minio/health/cluster"))
         threading.Thread(target=asyncio.run, args=[relay(self.bucket_port, minio)], daemon=True).start()
         self.addresses = [free_address() for _ in range(3)]
-        self.brokers: dict[int, Process] = {}
+        self.brokers: dict[int, Child] = {}
 
-    def start(self, command: list[str], variables: dict[str, str], user: str | None = None) -> Process:
-        environment = {"HOME": self.directory, "PATH": os.environ["PATH"], **variables}
-        output = None if self.options.verbose else subprocess.DEVNULL
-        process = subprocess.Popen(command, cwd=self.directory, env=environment, user=user, stdout=output, stderr=output)
-        self.stack.callback(process.wait)
-        self.stack.callback(send, process, signal.SIGKILL)
-        return process
-
-    def as_postgres(self, program: str, *arguments: str) -> None:
-        subprocess.run([f"{POSTGRES}/{program}", *arguments], cwd=self.directory, user=POSTGRES_USER, capture_output=True, check=True)
-
-    def url(self, ports: list[int]) -> str:
-        return f"postgres://ottla@{','.join(f'127.0.0.1:{port}' for port in ports)}/postgres"
-
-    def sql(self, server: int, text: str) -> bool:
-        return succeeds(f"{POSTGRES}/psql", "-X", self.url([self.ports[server]]), "-c", text)
-
-    def start_postgres(self, server: int) -> Process:
-        command = [f"{POSTGRES}/postgres", "-D", str(server), "-p", str(self.ports[server]), "-h", "127.0.0.1", "-k", ""]
-        process = self.start(command, {}, POSTGRES_USER)
-        until("Postgres", lambda: self.sql(server, "SELECT 1"))
-        return process
-
-    def start_broker(self, node: int, binary: str) -> None:
-        flags = ["--cluster", self.url(self.ports), "--bucket", "s3://bucket/p", "--node-id", str(node)]
-        command = ottla_command(*flags, "--listen", self.addresses[node], program=[binary])
-        self.brokers[node] = self.start(command, {**KEYS, "AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.bucket_port}"})
-        until("a broker", lambda: succeeds(self.options.ottla, "topic", "list", "-b", self.addresses[node]))
+    def add_broker(self, node: int, binary: str) -> None:
+        variables = {**KEYS, "AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.bucket_port}"}
+        self.brokers[node] = self.start_broker(binary, node, self.addresses[node], url(*self.databases), "--bucket=s3://bucket/p", variables=variables)
+        self.wait_for_broker(self.addresses[node])
 
     def produce(self, partitions: int, per_second: int, seconds: int, meanwhile: Callable[[], object] = lambda: None) -> str:
         """Sends records of 1 KB to a new topic, and checks their number. With a negative rate, sends as fast as it can."""
@@ -136,7 +91,7 @@ class Cluster:
 
 
 def rates(cluster: Cluster) -> None:
-    cluster.start_broker(0, cluster.options.ottla)
+    cluster.add_broker(0, cluster.options.ottla)
     for partitions, required in [(1, 4000), (12, 20_000)]:
         print(f"{partitions} partitions, unlimited:", cluster.produce(partitions, -required, 25), flush=True)
         print(f"{partitions} partitions, half the required rate:", cluster.produce(partitions, required // 2, 12), flush=True)
@@ -144,7 +99,7 @@ def rates(cluster: Cluster) -> None:
 
 def stall(cluster: Cluster, case: str) -> None:
     for node in range(3):
-        cluster.start_broker(node, cluster.options.old if case == "upgrade" else cluster.options.ottla)
+        cluster.add_broker(node, cluster.options.old if case == "upgrade" else cluster.options.ottla)
 
     def fault() -> None:
         time.sleep(4)
@@ -152,13 +107,13 @@ def stall(cluster: Cluster, case: str) -> None:
             for node in range(3):
                 cluster.brokers[node].terminate()
                 cluster.brokers[node].wait()
-                cluster.start_broker(node, cluster.options.ottla)
+                cluster.add_broker(node, cluster.options.ottla)
                 time.sleep(2)
         elif case == "frozen-broker":
             send(cluster.brokers[2], signal.SIGSTOP)
         else:
             send(cluster.primary, signal.SIGSTOP if case == "frozen-primary" else signal.SIGKILL)
-            cluster.sql(1, "SELECT pg_promote()")
+            sql(cluster.databases[1], "SELECT pg_promote()")
 
     print(f"{case}:", cluster.produce(6, 500, 15, fault), flush=True)
 

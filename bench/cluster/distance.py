@@ -6,13 +6,9 @@ Needs Postgres's programs and confluent-kafka. All servers listen on loopback, a
 
 import argparse
 import asyncio
-import glob
 import os
-import signal
 import statistics
-import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable
@@ -22,10 +18,8 @@ from pathlib import Path
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "compat/suites"))
-from launcher import free_address, ottla_command, until
-
-POSTGRES = os.environ.get("POSTGRES_BIN") or max(glob.glob("/usr/lib/postgresql/*/bin"), default="/usr/bin")
-POSTGRES_USER = "postgres" if os.getuid() == 0 else None
+from launcher import free_address, until
+from machine import Machine, sql, url
 
 
 class Link:
@@ -106,34 +100,17 @@ def main() -> None:
     parser.add_argument("--verbose", action="store_true")
     options = parser.parse_args()
     with ExitStack() as stack:
-        directory, database = stack.enter_context(tempfile.TemporaryDirectory()), free_address()
-        os.chmod(directory, 0o777)
-
-        def start(*command: str, user: str | None = None, stop: int = signal.SIGKILL) -> subprocess.Popen[bytes]:
-            output, variables = None if options.verbose else subprocess.DEVNULL, {"HOME": directory, "PATH": os.environ["PATH"]}
-            child = subprocess.Popen(command, cwd=directory, env=variables, user=user, stdout=output, stderr=output)
-            stack.callback(child.wait)
-            stack.callback(child.send_signal, stop)
-            return child
-
-        def sql(text: str) -> str:
-            command = [f"{POSTGRES}/psql", "-XAt", f"postgres://ottla@{database}/postgres", "-c", text]
-            return subprocess.run(command, capture_output=True, text=True).stdout.strip()
-
-        start(f"{POSTGRES}/initdb", "-N", "-U", "ottla", "-A", "trust", "data", user=POSTGRES_USER).wait()
-        settings = ["-h", "127.0.0.1", "-p", database.split(":")[1], "--unix_socket_directories=", "--fsync=off"]
-        start(f"{POSTGRES}/postgres", "-D", "data", *settings, user=POSTGRES_USER, stop=signal.SIGQUIT)
-        until("Postgres", lambda: sql("SELECT 1"), seconds=60)
+        machine, database = Machine(stack, options), free_address()
+        machine.start_postgres(database, "fsync=off")
         link, addresses = Link(database, options.round_trip / 1000), [free_address() for _ in range(options.brokers)]
         for node, address in enumerate(addresses):
-            flags = ["--cluster", f"postgres://ottla@{link.address}/postgres", "--node-id", str(node), "--listen", address]
-            start(*ottla_command(*flags, program=[options.ottla]))
+            machine.start_broker(options.ottla, node, address, url(link.address))
         for address in addresses:
-            until("a broker", lambda: start(options.ottla, "topic", "list", "-b", address).wait() == 0, seconds=90, pause_seconds=0.5)
-        assert start(options.ottla, "topic", "create", "load", "--partitions", "3", "-b", addresses[0]).wait() == 0
-        until("the tables by expiry", lambda: sql("SELECT to_regclass('ottla.chunk_table')"), seconds=60)
+            machine.wait_for_broker(address)
+        assert machine.start(options.ottla, "topic", "create", "load", "--partitions", "3", "-b", addresses[0]).wait() == 0
+        until("the tables by expiry", lambda: sql(database, "SELECT to_regclass('ottla.chunk_table')"), seconds=60)
         run_cases(options, ",".join(addresses))
-        print(f"The brokers have joined {sql('SELECT count(*) FROM ottla.life')} times.")
+        print(f"The brokers have joined {sql(database, 'SELECT count(*) FROM ottla.life')} times.")
 
 
 if __name__ == "__main__":
