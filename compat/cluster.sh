@@ -1,8 +1,8 @@
-# Sourced by compat/run: the Postgres server and the S3 server of `--cluster`. Both listen on loopback, and keep their data in a
-# temporary directory. Brokers find them through the variables that `start_servers` exports. The suite debezium also starts a Postgres.
+# Installs and starts Postgres and the S3 server for the shell scripts of compat/ and .ci/. Both listen on loopback, and keep their data
+# in a temporary directory. Brokers find them through the variables that `start_servers` exports.
 servers_data= postgres= minio=
 
-# Sets postgres_programs. It takes a missing server from apt, as .ci/check-cluster does.
+# Sets postgres_programs. It takes a missing server from apt.
 install_postgres() {
   local initdb
   compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || command -v initdb >/dev/null ||
@@ -12,7 +12,7 @@ install_postgres() {
   postgres_programs=$(dirname "$(realpath "${initdb:-$(command -v initdb)}")")
 }
 
-# Also sets OTTLA_MINIO. It takes a missing MinIO from conda-forge.
+# Also sets OTTLA_MINIO. It installs a missing MinIO from conda-forge into CACHE.
 install_servers() {
   install_postgres || return
   OTTLA_MINIO=${OTTLA_MINIO:-$(command -v minio || echo "$CACHE/minio/bin/minio")}
