@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "compat/suites"))
-from launcher import Process, free_port, ottla_command, until
+from launcher import Process, free_port, ottla_command, status_mib
 
 WITHOUT_PROXY = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -39,7 +39,7 @@ class Broker(NamedTuple):
         return self.status_mib("VmHWM")
 
     def status_mib(self, field: str) -> float:
-        return int(Path(f"/proc/{self.process.child.pid}/status").read_text().split(f"{field}:")[1].split()[0]) / 1024
+        return status_mib(self.process.child.pid, field)
 
 
 @contextmanager
@@ -51,7 +51,7 @@ def start(binary: str, parent: str | None, settings: list[str], data: str | None
                                 http=f"127.0.0.1:{http_port}", program=[binary])
         with Process(Path(directory, "broker"), command) as process:
             try:
-                until("the broker to start", lambda: "listening on" in process.output(), pause_seconds=0.001)
+                process.wait_for_broker(pause_seconds=0.001)
                 yield Broker(process, port, http_port)
             except Exception:
                 print(process.log.read_text()[-2000:], file=sys.stderr)

@@ -40,9 +40,8 @@ class Cluster:
     def start(self, node: int) -> None:
         address, log = self.addresses[node], LOGS / f"broker-{node}.log"
         command = ottla_command(f"--node-id={node}", f"--listen={address}", settings=["cluster.balance.interval.ms=2000"])
-        earlier = len(log.read_text()) if log.exists() else 0
-        broker = self.brokers[node] = Process(log, command)
-        until(f"broker {node}", lambda: "listening on" in broker.output()[earlier:])
+        self.brokers[node] = Process(log, command)
+        self.brokers[node].wait_for_broker()
 
     def stop(self, node: int) -> None:
         self.brokers.pop(node).stop_in_order()

@@ -56,6 +56,11 @@ def ottla_command(*flags: str, settings: Iterable[str] = (), http: str = "off", 
     return [*(program or [os.environ["OTTLA"]]), "serve", *flags, *(f"--set={it}" for it in (f"http.listen={http}", *settings))]
 
 
+def status_mib(pid: int, field: str) -> float:
+    """A size in the status of a process, such as VmHWM."""
+    return int(Path(f"/proc/{pid}/status").read_text().split(f"{field}:")[1].split()[0]) / 1024
+
+
 class Process:
     """A process that appends to a log, and can start again. It is killed after a `with` block, or at the end of this program."""
 
@@ -72,6 +77,7 @@ class Process:
 
     def start(self) -> None:
         with self.log.open("a") as log:
+            self.earlier_bytes = log.tell()
             self.child = subprocess.Popen(self.command, env=os.environ | self.variables, stdout=log, stderr=log)
         self.starts += 1
 
@@ -84,6 +90,11 @@ class Process:
                 return probe.connect_ex((host, int(port))) == 0
 
         until(f"the {self.name} to listen", listens, seconds, pause_seconds=pause_seconds)
+
+    def wait_for_broker(self, pause_seconds: float = 0.2) -> None:
+        """Waits until the latest start has printed the broker's address."""
+        until(f"the {self.name} to start", lambda: self.output() and b"listening on" in self.log.read_bytes()[self.earlier_bytes:],
+              pause_seconds=pause_seconds)
 
     def ended(self) -> bool:
         return self.child.poll() is not None

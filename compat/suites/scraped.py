@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from pathlib import Path
 from typing import NamedTuple
 
-from launcher import Process, free_address, ottla_command, until
+from launcher import Process, free_address, ottla_command
 
 OTTLA = os.environ["OTTLA"]
 # Enough that each broker of a cluster leads some.
@@ -23,7 +23,7 @@ def start_broker(running: ExitStack, node: int) -> Broker:
     address, http = free_address(), free_address()
     command = ottla_command("--listen", address, settings=[f"node.id={node}"], http=http)
     process = running.enter_context(Process(Path(f"broker-{node}"), command))
-    until("the broker to start", lambda: "listening on" in process.output())
+    process.wait_for_broker()
     return Broker(process, address, f"http://{http}")
 
 

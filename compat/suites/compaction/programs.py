@@ -2,30 +2,27 @@
 import json
 import os
 import signal
-import socket
 import subprocess
-import time
+import sys
 import urllib.request
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Callable, Iterator
+
+sys.path.append(str(Path(__file__).resolve().parents[1]))
+import launcher
 
 PATIENCE_SECONDS = 150
 JAVA = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dlog4j2.configurationFile=log4j2.properties",
         f"-Djava.io.tmpdir={Path.cwd()}", "-cp", f"{os.environ['LIBS']}/*"]
 OUTPUT = Path("output")
+free_port = launcher.free_port
 signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
 def until(what: str, reached: Callable[[], Any], seconds: float = PATIENCE_SECONDS) -> Any:
     """The first result that is true. An OSError counts as false: the program may still be starting."""
-    end = time.monotonic() + seconds
-    while time.monotonic() < end:
-        with suppress(OSError):
-            if result := reached():
-                return result
-        time.sleep(0.3)
-    raise AssertionError(f"timed out waiting for {what}")
+    return launcher.until(what, reached, seconds, pause_seconds=0.3, ignoring=(OSError,))
 
 
 @contextmanager
@@ -40,11 +37,6 @@ def running(command: list[str]) -> Iterator[None]:
     finally:
         child.kill()
         child.wait()
-
-
-def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
 
 
 def http(port: int, method: str, path: str, body: Any = None) -> Any:
