@@ -10,7 +10,7 @@ use std::{
 };
 
 use ottla_protocol::{
-    ErrorCode, Str,
+    ErrorCode, Request, Str,
     messages::{
         find_coordinator::FindCoordinatorRequest,
         offset_commit::{
@@ -27,7 +27,6 @@ use crate::{
     jitter::Jitter,
     kafka::{Kafka, Whom},
     net::{
-        call::Request,
         cluster_id::{self, Incarnation},
         pool::Purpose,
         versions::{Wanted, api_name},

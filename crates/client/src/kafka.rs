@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_protocol::Request;
 use tokio::{runtime::Handle, time::Instant};
 
 use crate::{
@@ -18,7 +19,6 @@ use crate::{
     metrics::{Counters, Metrics},
     net::{
         address::Address,
-        call::Request,
         cluster_id::{self, Incarnation},
         connector::Connector,
         given_broker::GivenBroker,

@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// A message with its own versions.
-pub trait Message: Wire {
+pub trait Message: Wire + Send + Sync + 'static {
     /// The name in Kafka's schemas.
     const NAME: &'static str;
 

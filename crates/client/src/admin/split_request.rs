@@ -12,7 +12,7 @@ use std::{
 
 use futures_util::future::join_all;
 use ottla_protocol::{
-    ErrorCode, Str,
+    ErrorCode, Request, Str,
     messages::find_coordinator::{FindCoordinatorRequest, FindCoordinatorResponse},
 };
 use tokio::{sync::Semaphore, time::Instant};
@@ -23,7 +23,7 @@ use crate::{
     error::{Error, ErrorKind},
     kafka::{Kafka, Whom},
     metadata::cluster::Cluster,
-    net::{call::Request, wire::TooLong},
+    net::wire::TooLong,
 };
 
 /// The most requests that a call has in flight to one broker. Other calls wait behind them.
@@ -78,7 +78,7 @@ pub(super) trait SplitRequest {
 
     /// Extracts the answers from the response for `part`. An error applies to all its objects.
     fn answers(
-        response: <Self::Request as ottla_protocol::Request>::Response,
+        response: <Self::Request as Request>::Response,
         part: &[(&Self::Key, &Self::Question)],
     ) -> Result<Answers<Self>, Error>;
 }
@@ -157,7 +157,7 @@ impl<'a, S: SplitRequest> Objects<'a, S> {
     /// Extracts the outcomes from a response. `part` must be sorted.
     fn outcomes(
         &self,
-        response: <S::Request as ottla_protocol::Request>::Response,
+        response: <S::Request as Request>::Response,
         part: &[usize],
     ) -> Result<BTreeMap<usize, Outcome<S>>, Error> {
         let mut outcomes = BTreeMap::new();

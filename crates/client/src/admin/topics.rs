@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::{
-    ErrorCode,
+    ErrorCode, Request,
     messages::{
         create_topics::{
             CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreatableTopicResult,
@@ -17,7 +17,6 @@ use super::{Admin, BROKER_TIMEOUT_MS, split_request::given_up, unanswered};
 use crate::{
     error::{Error, ErrorKind},
     kafka::{Kafka, Whom},
-    net::call::Request,
 };
 
 /// The first version of CreateTopics that accepts the broker's defaults for partitions and replicas (KIP-464,

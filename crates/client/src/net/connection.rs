@@ -11,7 +11,7 @@ use std::{
 use bytes::Bytes;
 use futures_util::FutureExt;
 use ottla_protocol::{
-    EncodeError, Encoder, Piece, Str, encode_request, messages::sasl_handshake::SaslHandshakeRequest,
+    EncodeError, Encoder, Piece, Request, Str, encode_request, messages::sasl_handshake::SaslHandshakeRequest,
 };
 use tokio::{
     io::AsyncWriteExt,
@@ -24,7 +24,6 @@ use tracing::Instrument;
 pub(crate) use super::exchange::{Failure, Sent};
 use super::{
     address::{Address, Greeted},
-    call::Request,
     cluster_id::{self, Incarnation, KnownCluster},
     connector::Connector,
     exchange::{End, Exchange, Job},

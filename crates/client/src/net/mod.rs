@@ -11,7 +11,6 @@
 //! | `handshake` | the steps from an open socket to a connection that is ready for requests |
 //! | `cluster_id` | keeps the state of one cluster out of another |
 //! | `given_broker` | the check that a single broker does not advertise the address of another |
-//! | `call` | a request without its type |
 //! | `connection` | a handle for requests, and the task that connects and logs in |
 //! | `exchange` | the requests in flight, and their responses |
 //! | `progress` | tells a slow connection from a silent one |
@@ -22,7 +21,6 @@
 //! | `link` | connections for the gateway, which writes its own frames |
 
 pub(crate) mod address;
-pub(crate) mod call;
 pub(crate) mod cluster_id;
 pub(crate) mod connection;
 pub(crate) mod connector;

@@ -15,7 +15,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_protocol::{
-    ErrorCode, Str,
+    ErrorCode, Request, Str,
     messages::{
         consumer_protocol::{
             ConsumerProtocol, ConsumerProtocolAssignment, ConsumerProtocolSubscription, TopicPartition,
@@ -44,7 +44,6 @@ use crate::{
     consumer::partition::Key,
     coordinator::{Identity, by_topic},
     error::{Error, ErrorKind},
-    net::call::Request,
 };
 
 const PROTOCOL_TYPE: Str = Str::from_static("consumer");

@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_protocol::{ErrorCode, Str};
+use ottla_protocol::{ErrorCode, Request, Str};
 use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -39,7 +39,7 @@ use crate::{
     error::{Error, ErrorKind},
     kafka::Kafka,
     logging::{FailureLog, OncePerMinute},
-    net::{call::Request, cluster_id::is_replaced, pool::Purpose},
+    net::{cluster_id::is_replaced, pool::Purpose},
 };
 
 /// How long a member tries to commit before it gives up its partitions anyway.

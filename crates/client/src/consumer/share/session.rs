@@ -13,7 +13,7 @@ use std::{
 
 use futures_util::future::maybe_done;
 use ottla_protocol::{
-    ErrorCode, Records, Str, Uuid,
+    ErrorCode, Records, Request, Str, Uuid,
     messages::{
         share_acknowledge::{self, AcknowledgePartition, AcknowledgeTopic, ShareAcknowledgeRequest},
         share_fetch::{self, FetchPartition, FetchTopic, ForgottenTopic, ShareFetchRequest},
@@ -34,7 +34,6 @@ use crate::{
     kafka::ANSWER_MAX,
     logging::FailureLog,
     net::{
-        call::Request,
         connection::Connection,
         pool::{Peer, Purpose},
         window::Window,

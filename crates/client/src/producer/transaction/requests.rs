@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_protocol::{
-    ErrorCode, Str,
+    ErrorCode, Request, Str,
     messages::{
         add_offsets_to_txn::AddOffsetsToTxnRequest,
         add_partitions_to_txn::{
@@ -25,7 +25,6 @@ use crate::{
     error::{Error, ErrorKind},
     kafka::Kafka,
     net::{
-        call::Request,
         cluster_id::{self, Incarnation},
         handshake,
         versions::Wanted,
