@@ -93,10 +93,10 @@ pub use runtime::block_on;
 pub use error::{Error, ErrorKind, Written};
 
 /// Private parsers, for the fuzz targets. Any release may change them.
-#[cfg(all(feature = "scram", feature = "tls"))]
+#[cfg(feature = "scram")]
 #[doc(hidden)]
 pub mod fuzzing {
-    pub use crate::net::{sasl::challenge, tls::pem};
+    pub use crate::net::sasl::challenge;
 
     /// Whether a message is a valid one of DNS.
     pub fn is_dns_answer(message: &[u8]) -> bool {

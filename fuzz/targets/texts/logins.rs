@@ -2,16 +2,14 @@
 
 use std::sync::LazyLock;
 
-use ottla_client::{
-    fuzzing::{challenge, pem},
-    jaas,
-};
+use ottla_client::{fuzzing::challenge, jaas};
 use ottla_engine::rules::{
     ClientFirst, Credential, Exchange, Mechanism, NameRules, PlainMessage, ScramError,
 };
 use ottla_fuzz_checks::parsers::{parts, texts};
 use ottla_mqtt::fuzzing::upgrade;
 use ottla_server::fuzzing::{Issuer, Keys, Rules, check};
+use ottla_tls::Pem;
 
 static ISSUER: LazyLock<(Issuer, Keys)> = LazyLock::new(|| {
     let issuer = Issuer::new("key");
@@ -67,9 +65,8 @@ pub fn jaas(input: &[u8]) -> bool {
     jaas::credentials(&text).is_ok() & jaas::lenient_options(&text).is_some()
 }
 
-/// There is no password, because the key decides how long decrypting takes.
 pub fn client_pem(input: &[u8]) -> bool {
-    pem::certificates(input).is_ok() | pem::private_key(input, None).is_ok()
+    Pem::from_bytes(input).is_ok_and(|pem| pem.certificates().is_ok() | pem.private_key().is_ok())
 }
 
 pub fn principal_rules(input: &[u8]) -> bool {

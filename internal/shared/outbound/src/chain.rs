@@ -4,9 +4,8 @@
 
 use std::cmp::Reverse;
 
+use ottla_tls::certificate::{CHAIN_MAX, Certificate, has_signed};
 use rustls::pki_types::UnixTime;
-
-use crate::certificate::{CHAIN_MAX, Certificate, algorithms};
 
 /// The most issuers of one name that are compared. Each costs the check of a signature.
 const NAMESAKES_MAX: usize = 16;
@@ -69,18 +68,4 @@ pub(crate) fn best_chain<'a>(
         chain.push(others.remove(index));
     }
     chain
-}
-
-/// Returns `false` also if the algorithm is not supported.
-pub(crate) fn has_signed(issuer: &Certificate<'_>, certificate: &Certificate<'_>) -> bool {
-    let (Some((key_kind, key)), Some((kind, signature))) =
-        (issuer.key_parts(), certificate.signature_parts())
-    else {
-        return false;
-    };
-    algorithms().all.iter().any(|it| {
-        *it.public_key_alg_id() == *key_kind
-            && *it.signature_alg_id() == *kind
-            && it.verify_signature(key, certificate.signed, signature).is_ok()
-    })
 }

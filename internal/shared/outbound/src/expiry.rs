@@ -1,11 +1,9 @@
 //! When the certificates of a server expire.
 
-use std::time::Duration;
-
+use ottla_tls::certificate::{Certificate, date};
 use rustls::pki_types::{CertificateDer, UnixTime};
-use x509_cert::der::DateTime;
 
-use crate::{certificate::Certificate, chain::best_chain};
+use crate::chain::best_chain;
 
 /// The CN of the certificates that a broker renews by itself, after `ottla init`.
 pub const RENEWED_NAME: &str = "Ottla broker";
@@ -65,12 +63,4 @@ impl Expiry {
             days => format!("expires in {days} days, on {date}"),
         }
     }
-}
-
-/// A time in seconds since 1970 for a message.
-pub(crate) fn date(seconds: u64) -> String {
-    let Ok(it) = DateTime::from_unix_duration(Duration::from_secs(seconds)) else {
-        return "a day after the year 9999".into();
-    };
-    format!("{}-{:02}-{:02} {:02}:{:02} UTC", it.year(), it.month(), it.day(), it.hour(), it.minutes())
 }

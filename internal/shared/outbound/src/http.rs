@@ -16,6 +16,7 @@ use http::{
     HeaderMap, Uri,
     header::{self, HeaderValue},
 };
+use ottla_tls::CertificateFault;
 use reqwest::{Client, ClientBuilder, RequestBuilder, Url, redirect, retry};
 use rustls::{ClientConfig, pki_types::CertificateDer};
 use tokio::{
@@ -28,7 +29,6 @@ use tower::util::MapResultLayer;
 use crate::{
     proxy::Proxies,
     tls::{TrustError, tls_config, trusted},
-    verify::CertificateFault,
 };
 
 /// How long a request that has ended waits for its thread that looks up names. Nothing can interrupt a lookup.

@@ -2,35 +2,31 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `keystore`, `pem` | read certificates and keys, also those of the broker's listeners |
-//! | `certificate`, `expiry` | the fields of a certificate, and the warning before it expires |
+//! | `keystore` | reads certificates and keys, also those of the broker's listeners |
+//! | `expiry` | the warning before a certificate expires |
 //! | `chain` | picks the certificates to present, if a file has old and new ones |
-//! | `verify` | verifies the certificates of Kafka's brokers and clients, of Postgres and of web servers |
 //! | `presented` | reads the certificates of a server for a report |
 //! | `tls` | the trusted authorities, and the TLS configuration of a client |
 //! | `http` | HTTP requests with small responses |
 //! | `proxy` | the variables for proxies |
 //!
-//! Kafka connections are not here. `ottla-client` is published, so it cannot depend on this crate.
+//! Kafka connections are not here. `ottla-client` is published, so it cannot depend on this crate. Both take the
+//! reader of PEM and the verifiers from `ottla-tls`.
 
-mod certificate;
 mod chain;
 mod expiry;
 mod http;
 mod keystore;
-mod pem;
 mod presented;
 mod proxy;
 mod tls;
-mod verify;
 
 pub use ::http::{Uri, header};
 pub use expiry::{Expiry, RENEWAL_DAYS, RENEWED_NAME};
 pub use http::{HttpClient, HttpError, Response, UrlError, check_url, client_builder};
 pub use keystore::{Keystore, KeystoreError, Passwords};
-pub use pem::{Pem, PemError, read_file, to_pem};
+pub use ottla_tls::{CertificateFault, ClientVerifier, Pem, PemError, ServerVerifier, read_file, to_pem};
 pub use presented::presented_certificates;
 pub use proxy::Proxies;
 pub use rustls::pki_types::{CertificateDer, UnixTime};
 pub use tls::{TrustError, tls_builder, tls_config, trusted, trusted_certificates};
-pub use verify::{CertificateFault, ClientVerifier, ServerVerifier};

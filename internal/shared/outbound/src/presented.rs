@@ -7,6 +7,7 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
+use ottla_tls::certificate::algorithms;
 use rustls::{
     CertificateError, ClientConnection, DigitallySignedStruct, Error, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
@@ -17,7 +18,7 @@ use tokio::{
     net::TcpStream,
 };
 
-use crate::{certificate::algorithms, tls::tls_builder};
+use crate::tls::tls_builder;
 
 const REFUSED: Error = Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
 

@@ -5,14 +5,11 @@ use std::{
     sync::Arc,
 };
 
+use ottla_tls::{PemError, ServerVerifier};
 use rustls::{ClientConfig, ConfigBuilder, WantsVerifier, crypto::aws_lc_rs, pki_types::CertificateDer};
 use thiserror::Error;
 
-use crate::{
-    keystore::{Keystore, KeystoreError},
-    pem::PemError,
-    verify::ServerVerifier,
-};
+use crate::keystore::{Keystore, KeystoreError};
 
 /// The reason why no authority is trusted.
 #[derive(Debug, Error)]

@@ -1,17 +1,12 @@
-//! Gives the client what Java and kcat have beyond it: keystores, older encrypted keys, and older certificates.
+//! Gives the client what Java and kcat have beyond it: keystores and older encrypted keys.
 //!
 //! The client still reads the files, so a mirror or a gateway notices when they change.
 
-use std::{
-    collections::BTreeSet,
-    fmt,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeSet, fmt, sync::Mutex};
 
-use ottla_client::tls_extension::{Outcome, TlsExtension};
-use ottla_outbound::{Keystore, KeystoreError, Passwords, PemError, ServerVerifier};
+use ottla_client::tls_extension::TlsExtension;
+use ottla_outbound::{Keystore, KeystoreError, Passwords};
 use rustls::{
-    client::danger::ServerCertVerifier,
     pki_types::{CertificateDer, PrivateKeyDer},
     sign::SigningKey,
 };
@@ -47,15 +42,15 @@ impl Stores {
 }
 
 impl TlsExtension for Stores {
-    fn authorities(&self, bytes: &[u8]) -> Outcome<Vec<CertificateDer<'static>>> {
+    fn authorities(&self, bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
         read(bytes, |store| store.trusted(self.truststore_password.as_deref()))
     }
 
-    fn private_key(&self, bytes: &[u8], key: Option<&str>) -> Outcome<PrivateKeyDer<'static>> {
+    fn private_key(&self, bytes: &[u8], key: Option<&str>) -> Result<PrivateKeyDer<'static>, String> {
         read(bytes, |store| store.private_key(Passwords { store: self.keystore_password.as_deref(), key }))
     }
 
-    fn chain(&self, bytes: &[u8], key: &dyn SigningKey) -> Outcome<Vec<CertificateDer<'static>>> {
+    fn chain(&self, bytes: &[u8], key: &dyn SigningKey) -> Result<Vec<CertificateDer<'static>>, String> {
         let password = self.keystore_password.as_deref();
         read(bytes, |store| {
             let chain = store.chain(key, password)?;
@@ -66,13 +61,8 @@ impl TlsExtension for Stores {
         })
     }
 
-    fn verifier(
-        &self,
-        mut trusted: Vec<CertificateDer<'static>>,
-        verify_name: bool,
-    ) -> Arc<dyn ServerCertVerifier> {
-        trusted.extend_from_slice(&self.of_own_broker);
-        Arc::new(ServerVerifier::new(trusted, verify_name).pinning(self.of_own_broker.first().cloned()))
+    fn own_broker(&self) -> &[CertificateDer<'static>] {
+        &self.of_own_broker
     }
 }
 
@@ -90,10 +80,6 @@ fn warn_once(warning: &str) {
     }
 }
 
-fn read<T>(bytes: &[u8], part: impl FnOnce(&Keystore) -> Result<T, KeystoreError>) -> Outcome<T> {
-    match Keystore::from_bytes(bytes.to_vec()).and_then(|store| part(&store)) {
-        // The client has its own words for these faults.
-        Err(KeystoreError::Pem(PemError::NoKey | PemError::NoCertificate | PemError::Damaged)) => None,
-        outcome => Some(outcome.map_err(|error| error.to_string())),
-    }
+fn read<T>(bytes: &[u8], part: impl FnOnce(&Keystore) -> Result<T, KeystoreError>) -> Result<T, String> {
+    Keystore::from_bytes(bytes.to_vec()).and_then(|store| part(&store)).map_err(|error| error.to_string())
 }

@@ -1,11 +1,21 @@
-//! Reads the files that the settings of TLS name. All functions wait for the disk.
+//! Reads the files that the settings of TLS name, and finds the certificates and keys in them.
+//!
+//! Reading waits for the disk. Errors quote nothing from a file.
 
-use std::{fs, io, path::Path};
+use std::{fmt, fs, io, path::Path};
+
+use ottla_tls::{Encoding, Pem, PemError};
+use pkcs8::EncryptedPrivateKeyInfoRef;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::config::{Tls, security::tls::Source};
 
 /// A bundle of all public authorities has about 250 KiB.
 const FILE_BYTES_MAX: u64 = 8 << 20;
+const JKS: &str = "it is a JKS store: convert it to PEM with `keytool -importkeystore` and `openssl pkcs12`";
+const PKCS12: &str = "it is a PKCS #12 store: convert it to PEM with `openssl pkcs12 -in FILE -out FILE.pem`";
+const OLD_ENCRYPTION: &str =
+    "the key has an outdated encryption: convert it with `openssl pkcs8 -topk8 -v2 aes256`";
 
 /// The bytes of all certificates and of the key.
 #[derive(PartialEq)]
@@ -53,18 +63,47 @@ impl Content {
         Ok(Self { bytes: bytes.map_err(|error| format!("cannot read {name}: {error}"))?, name })
     }
 
-    /// Parses the bytes. An error of `parse` continues a sentence that begins with the source's name. After such an error,
-    /// `other` reads the bytes if it knows their format.
-    pub(super) fn parse_or<T>(
-        &self,
-        parse: impl FnOnce(&[u8]) -> Result<T, &'static str>,
-        other: impl FnOnce(&[u8]) -> Option<Result<T, String>>,
-    ) -> Result<T, String> {
-        parse(&self.bytes).or_else(|fault| match other(&self.bytes) {
-            Some(read) => read.map_err(|fault| format!("{}: {fault}", self.name)),
-            None => Err(format!("{} {fault}", self.name)),
-        })
+    pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, String> {
+        let Some(pem) = self.pem()? else { return Ok(vec![self.bytes.clone().into()]) };
+        pem.certificates().map_err(|fault| self.error(fault))
     }
+
+    /// The first private key.
+    pub(super) fn private_key(&self, password: Option<&str>) -> Result<PrivateKeyDer<'static>, String> {
+        let mut der = match self.pem()?.map(|pem| pem.key_der()) {
+            Some(Err(PemError::EncryptedKey)) => return Err(self.error(OLD_ENCRYPTION)),
+            Some(der) => der.map_err(|fault| self.error(fault))?,
+            None => self.bytes.clone(),
+        };
+        if let Ok(encrypted) = EncryptedPrivateKeyInfoRef::try_from(&der[..]) {
+            der = decrypt(&encrypted, password).map_err(|fault| self.error(fault))?;
+        }
+        let fault = if password.is_some() { OLD_ENCRYPTION } else { "the private key is invalid" };
+        der.try_into().map_err(|_| self.error(fault))
+    }
+
+    /// The message for a fault of this source.
+    pub(super) fn error(&self, fault: impl fmt::Display) -> String {
+        format!("{}: {fault}", self.name)
+    }
+
+    /// `None` if the bytes are DER.
+    fn pem(&self) -> Result<Option<Pem>, String> {
+        match (Pem::from_bytes(&self.bytes), Encoding::of(&self.bytes)) {
+            (_, Encoding::Der) => Ok(None),
+            // The files of a directory can begin with a store.
+            (Ok(pem), _) if !pem.is_empty() => Ok(Some(pem)),
+            (pem, Encoding::Pem) => pem.map(Some).map_err(|fault| self.error(fault)),
+            (_, Encoding::Jks) => Err(self.error(JKS)),
+            (_, Encoding::Pkcs12) => Err(self.error(PKCS12)),
+        }
+    }
+}
+
+fn decrypt(key: &EncryptedPrivateKeyInfoRef<'_>, password: Option<&str>) -> Result<Vec<u8>, &'static str> {
+    key.encryption_algorithm.pbes2().ok_or(OLD_ENCRYPTION)?;
+    let decrypted = key.decrypt(password.ok_or("the key is encrypted: set ssl.key.password")?);
+    Ok(decrypted.map_err(|_| "ssl.key.password does not decrypt the key")?.as_bytes().to_vec())
 }
 
 /// Joins the readable files of a directory.

@@ -1,12 +1,10 @@
 //! TLS: the handshake, and a configuration that follows its files.
 
 mod files;
-#[doc(hidden)]
-pub mod pem;
-mod verifier;
 
 use std::{fmt, io, sync::Arc};
 
+use ottla_tls::ServerVerifier;
 use rustls::{
     AlertDescription, CertificateError, ClientConfig, RootCertStore,
     client::Resumption,
@@ -18,10 +16,7 @@ use rustls::{
 use tokio::{sync::Mutex, task::spawn_blocking, time::Instant};
 use tokio_rustls::TlsConnector;
 
-use self::{
-    files::{Content, Contents},
-    verifier::Verifier,
-};
+use self::files::{Content, Contents};
 use super::{address::Address, stream::Stream};
 use crate::{
     config::{Tls, security::tls_extension::TlsExtension},
@@ -158,8 +153,10 @@ fn configure(
     extension: Option<&dyn TlsExtension>,
 ) -> Result<Arc<ClientConfig>, String> {
     let provider = Arc::new(default_provider());
-    let trusted = match &contents.authorities {
-        Some(content) => content.parse_or(pem::certificates, |bytes| extension?.authorities(bytes))?,
+    let mut trusted = match &contents.authorities {
+        Some(content) => content.certificates().or_else(|error| {
+            extension.ok_or(error)?.authorities(&content.bytes).map_err(|fault| content.error(fault))
+        })?,
         None => rustls_native_certs::load_native_certs().certs,
     };
     let mut roots = RootCertStore::empty();
@@ -169,11 +166,9 @@ fn configure(
         return Err(format!("{place} has no valid certificate of an authority (see ssl.ca.location)"));
     }
     let verify_name = settings.verify_server_name.unwrap_or(true);
-    let algorithms = provider.signature_verification_algorithms;
-    let verifier = match extension {
-        Some(extension) => extension.verifier(trusted, verify_name),
-        None => Arc::new(Verifier { roots, trusted, verify_name, algorithms }),
-    };
+    let own_broker = extension.map(TlsExtension::own_broker).unwrap_or_default();
+    trusted.extend_from_slice(own_broker);
+    let verifier = Arc::new(ServerVerifier::new(trusted, verify_name).pinning(own_broker.first().cloned()));
     let builder = ClientConfig::builder_with_provider(provider.clone());
     let builder = match settings.allow_tls12 {
         Some(false) => builder.with_protocol_versions(&[&TLS13]),
@@ -200,16 +195,15 @@ fn identity(
     extension: Option<&dyn TlsExtension>,
 ) -> Result<SingleCertAndKey, String> {
     let password = settings.key_password.as_ref().map(|password| password.0.as_str());
-    let der = key.parse_or(
-        |bytes| pem::private_key(bytes, password),
-        |bytes| extension?.private_key(bytes, password),
-    )?;
+    let der = key.private_key(password).or_else(|error| {
+        extension.ok_or(error)?.private_key(&key.bytes, password).map_err(|fault| key.error(fault))
+    })?;
     let unusable = || format!("{} has no valid key for RSA (2048 bits or more), ECDSA or Ed25519", key.name);
     let signer = provider.key_provider.load_private_key(der).map_err(|_| unusable())?;
     // Only an extension can tell a renewed certificate from the expired one of the same key.
-    let mut certificates = match extension.and_then(|it| it.chain(&chain.bytes, &*signer)) {
-        Some(Ok(best)) => best,
-        failed => chain.parse_or(pem::certificates, |_| failed)?,
+    let mut certificates = match extension.map(|it| it.chain(&chain.bytes, &*signer)) {
+        Some(best) => best.or_else(|fault| chain.certificates().map_err(|_| chain.error(fault)))?,
+        None => chain.certificates()?,
     };
     // A converted keystore often begins with the authority. A search for the public key also works in a certificate of
     // version 1, which Java accepts and rustls cannot parse.

@@ -42,13 +42,9 @@ pub(super) fn pkcs8_key(der: &[u8], password: Password<'_>) -> Result<Vec<u8>> {
     )
 }
 
-/// Decrypts the content of a section of PEM, from which all white space has been removed.
-pub(super) fn pem_key(section: &str, password: Password<'_>) -> Result<Vec<u8>> {
-    let decode = |text| STANDARD.decode(text).map_err(|_| crate::PemError::Damaged);
-    let Some((_, header)) = section.split_once("DEK-Info:") else {
-        return pkcs8_key(&decode(section)?, password);
-    };
-    let (cipher, rest) = header.split_once(',').ok_or(KeystoreError::Unsupported)?;
+/// Decrypts a key in PEM. `text` is all that follows `DEK-Info:`, without white space.
+pub(super) fn pem_key(text: &str, password: Password<'_>) -> Result<Vec<u8>> {
+    let (cipher, rest) = text.split_once(',').ok_or(KeystoreError::Unsupported)?;
     let (key_bytes, iv_bytes, decrypt): (_, _, Decrypt) = match cipher {
         "DES-EDE3-CBC" => (24, 8, with_key::<TdesEde3>),
         "AES-128-CBC" => (16, 16, with_key::<Aes128>),
@@ -64,7 +60,8 @@ pub(super) fn pem_key(section: &str, password: Password<'_>) -> Result<Vec<u8>> 
         |before: &[u8]| <Md5 as md5::Digest>::digest([before, password.text().as_bytes(), &iv[..8]].concat());
     let first = block(&[]);
     let key = [&first[..], &block(&first[..])[..]].concat();
-    checked_key(decrypt(&key[..key_bytes], iv, &decode(body)?).ok_or_else(|| password.fault())?, password)
+    let body = STANDARD.decode(body).map_err(|_| crate::PemError::Damaged)?;
+    checked_key(decrypt(&key[..key_bytes], iv, &body).ok_or_else(|| password.fault())?, password)
 }
 
 /// Decrypts with PBES2, or with one of the schemes of PKCS #12.

@@ -8,19 +8,15 @@ mod pkcs12;
 
 use std::{cmp::Reverse, path::Path};
 
+use ottla_tls::{Encoding, Pem, PemError, certificate::Certificate, read_file};
 use rustls::{
     crypto::aws_lc_rs::sign::any_supported_type,
     pki_types::{CertificateDer, PrivateKeyDer, UnixTime},
     sign::{CertifiedKey, SigningKey},
 };
 use thiserror::Error;
-use x509_cert::der::{Decode, asn1::AnyRef};
 
-use crate::{
-    certificate::Certificate,
-    chain::{Rank, Standing, best_chain, best_of_key},
-    pem::{self, Pem, PemError},
-};
+use crate::chain::{Rank, Standing, best_chain, best_of_key};
 
 const KEYSTORE_PASSWORD: &str = "ssl.keystore.password";
 const TRUSTSTORE_PASSWORD: &str = "ssl.truststore.password";
@@ -108,22 +104,17 @@ struct Entries {
 
 impl Keystore {
     pub fn read(path: &Path) -> Result<Self> {
-        Self::from_bytes(pem::read_file(path)?)
+        Self::from_bytes(read_file(path)?)
     }
 
     pub fn from_bytes(bytes: Vec<u8>) -> Result<Self> {
-        Ok(Self(match bytes[..] {
-            [0xfe, 0xed, 0xfe, 0xed, ..] => Format::Jks(bytes),
+        Ok(Self(match Encoding::of(&bytes) {
+            Encoding::Jks => Format::Jks(bytes),
+            Encoding::Pkcs12 => Format::Pkcs12(bytes),
+            Encoding::Der => Format::Der(bytes),
             // JCEKS.
-            [0xce, 0xce, 0xce, 0xce, ..] => return Err(KeystoreError::UnknownFormat),
-            // A sequence that begins with version 3.
-            [0x30, length @ 0x80..=0x84, ref rest @ ..]
-                if rest.get(usize::from(length - 0x80)..).is_some_and(|it| it.starts_with(&[2, 1, 3])) =>
-            {
-                Format::Pkcs12(bytes)
-            }
-            [0x30, ..] if AnyRef::from_der(&bytes).is_ok() => Format::Der(bytes),
-            _ => Format::Pem(Pem::from_bytes(bytes).map_err(|_| KeystoreError::UnknownFormat)?),
+            Encoding::Pem if bytes.starts_with(&[0xce; 4]) => return Err(KeystoreError::UnknownFormat),
+            Encoding::Pem => Format::Pem(Pem::from_bytes(&bytes).map_err(|_| KeystoreError::UnknownFormat)?),
         }))
     }
 
@@ -159,10 +150,9 @@ impl Keystore {
         let store = Password { setting: KEYSTORE_PASSWORD, value: passwords.store };
         let own = Password { setting: KEY_PASSWORD, value: passwords.key.or(passwords.store) };
         let key = match &self.0 {
-            Format::Pem(pem) => match (pem.private_key(), pem.encrypted_key()) {
-                (Ok(key), _) => return Ok(key),
-                (_, Some(section)) => decrypt::pem_key(section, own)?,
-                (Err(error), None) => return Err(error.into()),
+            Format::Pem(pem) => match pem.old_encrypted_key() {
+                Some(text) => decrypt::pem_key(&text, own)?,
+                None => decrypt::pkcs8_key(&pem.key_der()?, own)?,
             },
             Format::Der(der) if Certificate::parse(der).is_some() => return Err(PemError::NoKey.into()),
             Format::Der(der) => decrypt::pkcs8_key(der, own)?,

@@ -15,6 +15,10 @@ fn files_work_as_people_save_them() {
     let utf16 = Vec::from_iter(windows.encode_utf16().flat_map(u16::to_le_bytes));
     assert_eq!([check(windows.as_bytes()), check(&utf16)], [Ok(1), Ok(1)]);
     assert_eq!(check(pem.trim_end().repeat(2).as_bytes()), Ok(2));
+    for end in ["", "\\r\\n", " \\\n  "] {
+        assert_eq!(check(pem.replace('\n', end).as_bytes()), Ok(1), "{end:?}");
+    }
+    assert_eq!(check(pem.replace("CERTIFICATE", "X509 CERTIFICATE").as_bytes()), Ok(1));
     let damaged = pem.replacen("MII", "%", 1);
     assert_eq!(check(format!("# -------\n{damaged}{pem}").as_bytes()), Ok(1));
 }

@@ -2,9 +2,11 @@
 //!
 //! The fields stay in DER, because names are compared and signatures are checked byte by byte.
 
+use std::time::Duration;
+
 use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs};
 use x509_cert::{
-    der::{Decode, Reader, SliceReader, asn1::AnyRef},
+    der::{DateTime, Decode, Reader, SliceReader, asn1::AnyRef},
     name::Name,
     time::Validity,
 };
@@ -29,11 +31,11 @@ const SIGNS_CERTIFICATES: u8 = 0x04;
 /// The most characters of a name in a message.
 const SHOWN_CHARS_MAX: usize = 200;
 /// The most certificates in a chain.
-pub(crate) const CHAIN_MAX: usize = 16;
+pub const CHAIN_MAX: usize = 16;
 
 /// A certificate of version 1 or 3.
-pub(crate) struct Certificate<'a> {
-    pub(crate) der: &'a [u8],
+pub struct Certificate<'a> {
+    pub der: &'a [u8],
     /// The part that the issuer has signed.
     pub(crate) signed: &'a [u8],
     /// The algorithm and the value of the signature.
@@ -45,7 +47,7 @@ pub(crate) struct Certificate<'a> {
 }
 
 impl<'a> Certificate<'a> {
-    pub(crate) fn parse(der: &'a [u8]) -> Option<Self> {
+    pub fn parse(der: &'a [u8]) -> Option<Self> {
         let [signed, algorithm, signature] = children(der)?[..] else { return None };
         let all = children(signed)?;
         let is_version_1 = *all.first()? != VERSION_3;
@@ -67,15 +69,15 @@ impl<'a> Certificate<'a> {
         })
     }
 
-    pub(crate) fn issuer(&self) -> &'a [u8] {
+    pub fn issuer(&self) -> &'a [u8] {
         self.fields[2]
     }
 
-    pub(crate) fn subject(&self) -> &'a [u8] {
+    pub fn subject(&self) -> &'a [u8] {
         self.fields[4]
     }
 
-    pub(crate) fn public_key(&self) -> &'a [u8] {
+    pub fn public_key(&self) -> &'a [u8] {
         self.fields[5]
     }
 
@@ -89,18 +91,18 @@ impl<'a> Certificate<'a> {
         algorithm_and_bits(self.signature)
     }
 
-    pub(crate) fn is_self_issued(&self) -> bool {
+    pub fn is_self_issued(&self) -> bool {
         self.issuer() == self.subject()
     }
 
     /// The first and the last second in which it is valid, since 1970.
-    pub(crate) fn validity(&self) -> Option<(u64, u64)> {
-        let Validity { not_before, not_after } = Validity::from_der(self.fields[3]).ok()?;
+    pub fn validity(&self) -> Option<(u64, u64)> {
+        let Validity { not_before, not_after, .. } = <Validity>::from_der(self.fields[3]).ok()?;
         Some((not_before.to_unix_duration().as_secs(), not_after.to_unix_duration().as_secs()))
     }
 
     /// The subject for a message, such as `CN=broker,O=Shop`.
-    pub(crate) fn shown_subject(&self) -> String {
+    pub fn shown_subject(&self) -> String {
         shown(&Name::from_der(self.subject()).map(|name| name.to_string()).unwrap_or_default())
     }
 
@@ -126,7 +128,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// Whether it may sign other certificates once it is trusted. These are the rules of OpenSSL.
-    pub(crate) fn is_authority(&self) -> bool {
+    pub fn is_authority(&self) -> bool {
         let first = |value| children(value)?.first().copied();
         match self.extension(BASIC_CONSTRAINTS) {
             Some(constraints) => matches!(first(constraints), Some([1, 1, 1..=0xff])),
@@ -205,6 +207,28 @@ pub(crate) fn shown(text: &str) -> String {
     text.chars().take(SHOWN_CHARS_MAX).map(|it| if it.is_control() { '?' } else { it }).collect()
 }
 
+/// Returns `false` also if the algorithm is not supported.
+pub fn has_signed(issuer: &Certificate<'_>, certificate: &Certificate<'_>) -> bool {
+    let (Some((key_kind, key)), Some((kind, signature))) =
+        (issuer.key_parts(), certificate.signature_parts())
+    else {
+        return false;
+    };
+    algorithms().all.iter().any(|it| {
+        *it.public_key_alg_id() == *key_kind
+            && *it.signature_alg_id() == *kind
+            && it.verify_signature(key, certificate.signed, signature).is_ok()
+    })
+}
+
+/// A time in seconds since 1970 for a message.
+pub fn date(seconds: u64) -> String {
+    let Ok(it) = DateTime::from_unix_duration(Duration::from_secs(seconds)) else {
+        return "a day after the year 9999".into();
+    };
+    format!("{}-{:02}-{:02} {:02}:{:02} UTC", it.year(), it.month(), it.day(), it.hour(), it.minutes())
+}
+
 fn algorithm_and_bits([algorithm, bits]: [&[u8]; 2]) -> Option<(&[u8], &[u8])> {
     // The first byte of a bit string counts its unused bits.
     Some((content(algorithm)?, content(bits)?.get(1..)?))
@@ -225,6 +249,6 @@ fn children(element: &[u8]) -> Option<Vec<&[u8]>> {
     Some(children)
 }
 
-pub(crate) fn algorithms() -> WebPkiSupportedAlgorithms {
+pub fn algorithms() -> WebPkiSupportedAlgorithms {
     aws_lc_rs::default_provider().signature_verification_algorithms
 }

@@ -8,10 +8,7 @@ use super::{
     Peer,
     fault::{CertificateFault, Refusal},
 };
-use crate::{
-    certificate::{Certificate, RSA_PSS, shown},
-    expiry::date,
-};
+use crate::certificate::{Certificate, RSA_PSS, date, shown};
 
 /// The contents of the object identifiers of RSA with SHA-1, ECDSA with SHA-1, and RSA with MD5.
 const BROKEN_HASHES: [(&[u8], &str); 3] = [

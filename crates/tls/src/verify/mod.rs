@@ -38,16 +38,13 @@ use webpki::{EndEntityCert, KeyUsage, VerifiedPath};
 
 pub use self::fault::CertificateFault;
 use self::restated::{AsSigned, Restated};
-use crate::{
-    certificate::{Certificate, algorithms, linked},
-    chain::has_signed,
-};
+use crate::certificate::{Certificate, algorithms, has_signed, linked};
 
 // The object identifiers of the two purposes, in DER.
 const SERVER_AUTH: &[u8] = &[6, 8, 0x2b, 6, 1, 5, 5, 7, 3, 1];
 const CLIENT_AUTH: &[u8] = &[6, 8, 0x2b, 6, 1, 5, 5, 7, 3, 2];
 
-/// Verifies the brokers that a command connects to, a database, or a web server.
+/// Verifies the brokers that a client connects to, a database, or a web server.
 #[derive(Debug)]
 pub struct ServerVerifier {
     trust: Trust,
@@ -91,7 +88,8 @@ impl ServerVerifier {
         Self { refuses_several_common_names: checks_name, ..Self::of(trust, checks_name) }
     }
 
-    pub(crate) fn for_web(trusted: Vec<CertificateDer<'static>>) -> Self {
+    /// Accepts a server only if the check of rustls accepts it too.
+    pub fn for_web(trusted: Vec<CertificateDer<'static>>) -> Self {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
         Self { web_roots: Some(roots), ..Self::new(trusted, true) }
