@@ -132,12 +132,14 @@ fn the_variables_decide_which_servers_get_the_proxy() {
 fn a_failing_proxy_is_reported() {
     let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let variables = [("HTTPS_PROXY".into(), format!("http://me:secret@{}", proxy.local_addr().unwrap()))];
-    thread::spawn(move || drop(proxy.accept()));
+    let (sender, connections) = std::sync::mpsc::channel();
+    thread::spawn(move || proxy.accept().map(|(_connection, client)| sender.send(client)));
     let client =
         HttpClient::new(Vec::new(), Duration::from_secs(30), 4).with_proxies(Proxies::new(&variables, &[]));
     let error = client.get("https://server.test/secret", "*/*", None).unwrap_err().to_string();
     assert!(error.starts_with("through the proxy: ") && !error.contains("secret"), "{error}");
     assert!(error.ends_with("add the host to NO_PROXY"), "{error}");
+    assert!(connections.try_recv().is_ok());
 }
 
 #[test]

@@ -60,8 +60,8 @@ pub(crate) struct WalWriter {
     pub(crate) next_sequence: u64,
     /// Whether to begin the next file even if the current one is not full.
     pub(crate) next_file_wanted: bool,
-    /// At first, this is the last file that recovery found. Writing continues there, because a full disk may have no
-    /// space for another file.
+    /// At first, this is the last file that recovery found. Unless it has an older version, writing continues there,
+    /// because a full disk may have no space for another file.
     pub(crate) active: Option<ActiveFile>,
     pub(crate) bypass: Bypass,
     pub(crate) metrics: Arc<Mutex<StorageMetrics>>,

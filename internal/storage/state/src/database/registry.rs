@@ -49,7 +49,6 @@ pub(super) fn complete_copy(
 pub(super) fn skip_ids(copy: &Connection, restored_at: Option<TimestampMs>) -> Result<(), RequestError> {
     schema::add_registry(copy)?;
     let skip = SchemaChange::skipping_ids(highest_id(copy)?, restored_at);
-    // The copy keeps its version, because a broker without a registry may ignore this row.
     append(copy, skip.as_slice())
 }
 
