@@ -50,7 +50,7 @@ libfuzzer_sys::fuzz_target!(init: parsers::check_seeds("files", PARSERS), |data:
 
 fn spool(input: &[u8]) -> bool {
     let folder = tempfile::tempdir().unwrap();
-    ottla_cli_base::produce::fuzzing::has_spooled_lines(folder.path(), parsers::parts(input))
+    ottla_cli::produce::fuzzing::has_spooled_lines(folder.path(), parsers::parts(input))
 }
 
 /// Corrects the checksum of each batch. A checksum that begins with a zero byte stays, so that damage occurs too.

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use clap::{Args, Command};
 use ottla_cli::offsets_file;
-use ottla_cli_base::{consume, produce, profile_file::ProfileFile};
+use ottla_cli::{consume, produce, profile_file::ProfileFile};
 use ottla_fuzz_checks::parsers::{parts, texts};
 use tempfile::NamedTempFile;
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, net::IpAddr};
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use ottla_cli_base::acl_warnings::{OLD_BROKERS, describe, flaw, is_for_network, never_matches};
+use ottla_cli_shared::acl_warnings::{OLD_BROKERS, describe, flaw, is_for_network, never_matches};
 use ottla_client::{
     Admin,
     admin::{Acl, AclFilter, AclOperation, AclPattern, AclPermission, AclResourceType, ConfigResource},

@@ -3,23 +3,31 @@
 //! Each command has a module with its flags. Results go to the standard output, and everything else to the standard
 //! error. Text from a cluster passes [`terminal::escaped`] before it reaches a terminal.
 //!
-//! A release does not optimise this crate. Work for each record belongs in `ottla-cli-base`.
+//! `mirror` is the crate `ottla-mirror`. The connection, profiles, tables and the terminal are in `ottla-cli-shared`.
+//! `children` helps the commands that run other programs, and `escapes` reads separators and templates.
 
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
+
+extern crate ottla_cli_shared as ottla_cli_base;
 
 pub mod acl;
 mod alert;
 mod apply;
+mod children;
 mod client_config;
 mod cluster;
 pub mod config;
+pub mod consume;
 mod deletion_plan;
 pub mod doctor;
+pub mod escapes;
+mod get;
 mod grant;
 pub mod group;
 pub mod habits;
 mod mqtt;
 pub mod password;
+pub mod produce;
 mod profile;
 mod queue;
 mod quota;
@@ -33,8 +41,8 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 use futures_util::{FutureExt, future::LocalBoxFuture};
-use ottla_cli_base::{children, consume, context, failure, operator, produce};
-pub use ottla_cli_base::{
+use ottla_cli_shared::{context, failure, open_transactions, operator, registry, slow_transfers, units};
+pub use ottla_cli_shared::{
     home, interrupt, lookup, own_broker, position, profile_file, properties, properties_file, table,
     terminal, text,
 };
@@ -60,7 +68,7 @@ pub enum Command {
     /// Print the records of topics
     Consume(Single<consume::Flags>),
     /// Print the last value of a key
-    Get(Single<consume::get::Flags>),
+    Get(Single<get::Flags>),
     /// Create, run, pause or purge a job queue, and retry its dead jobs
     Queue(Family<queue::Command>),
     /// Add, check, show, delete or import schemas
@@ -121,7 +129,7 @@ pub fn run(command: Command) -> ExitCode {
         Command::Produce(ref it) if let Some(code) = produce::supervisor::run_if_asked(&it.flags) => code,
         Command::Produce(it) => execute(&it.options, async |context| produce::run(it.flags, context).await),
         Command::Consume(it) => execute(&it.options, async |context| consume::run(it.flags, context).await),
-        Command::Get(it) => execute(&it.options, async |context| consume::get::run(it.flags, context).await),
+        Command::Get(it) => execute(&it.options, async |context| get::run(it.flags, context).await),
         // Jobs can leave orphans.
         Command::Queue(Family { command: queue::Command::Work(_), .. })
             if let Some(code) = children::run_as_child_of_init() =>

@@ -5,7 +5,7 @@ use std::{
     path::{self, PathBuf},
 };
 
-use ottla_cli_base::profile_file::{self, ProfileFile};
+use ottla_cli_shared::profile_file::{self, ProfileFile};
 
 use crate::{
     context::{Context, Options},

@@ -1,7 +1,7 @@
 //! `ottla transaction`: transactional ids, and transactions that hold back readers.
 
 use jiff::Timestamp;
-use ottla_cli_base::open_transactions::{self, OpenTransaction, Owner};
+use ottla_cli_shared::open_transactions::{self, OpenTransaction, Owner};
 use ottla_client::{Admin, admin::TransactionDescription};
 
 use crate::{

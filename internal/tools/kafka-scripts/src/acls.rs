@@ -6,7 +6,7 @@ use std::{
 };
 
 use ottla_cli::acl::{OPERATIONS, operation_name, resource_name, role_operations, warn_of_flaws};
-use ottla_cli_base::{context::Context, terminal};
+use ottla_cli_shared::{context::Context, terminal};
 use ottla_client::{
     Admin,
     admin::{Acl, AclFilter, AclOperation, AclPattern, AclPermission, AclResourceType},

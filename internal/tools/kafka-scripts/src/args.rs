@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use ottla_cli_base::terminal;
+use ottla_cli_shared::terminal;
 
 use crate::error::{Result, usage};
 

@@ -1,6 +1,6 @@
 //! The scripts with which health checks ask about the cluster.
 
-use ottla_cli_base::context::Context;
+use ottla_cli_shared::context::Context;
 
 use crate::{
     args::Args,

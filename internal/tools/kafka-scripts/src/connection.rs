@@ -2,7 +2,7 @@
 
 use std::{env, path::Path};
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     context::{Context, TIMEOUT},
     failure::Exit,
     text::{self, Fallback},

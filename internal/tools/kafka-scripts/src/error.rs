@@ -2,7 +2,7 @@
 
 use std::{fmt, process::ExitCode};
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::{Exit, Failure},
     terminal,
 };

@@ -4,7 +4,6 @@
 //! word the results as Kafka does.
 //!
 //! `compat/run scripts` compares them with Kafka's, and `docs/reference/kafka-scripts.md` lists the differences.
-//! A release does not optimise this crate. Work for each record belongs in `ottla-cli-base`.
 
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
 
@@ -25,7 +24,7 @@ mod topics;
 
 use std::{env, process::ExitCode};
 
-use ottla_cli_base::{failure::Exit, terminal};
+use ottla_cli_shared::{failure::Exit, terminal};
 
 use crate::{
     args::Args,

@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use ottla_cli_base::{context::Context, lookup, terminal};
+use ottla_cli_shared::{context::Context, lookup, terminal};
 use ottla_client::admin::OffsetSpec;
 
 use crate::{

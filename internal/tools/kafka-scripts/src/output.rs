@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use ottla_cli_base::terminal;
+use ottla_cli_shared::terminal;
 
 use crate::error::Result;
 

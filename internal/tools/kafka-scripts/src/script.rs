@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 
-use ottla_cli_base::context::Context;
+use ottla_cli_shared::context::Context;
 
 use crate::{args::Args, error::Result};
 

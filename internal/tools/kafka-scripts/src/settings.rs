@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     context::{Pair, setting},
     properties,
     text::{self, Fallback},

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_cli_base::acl_warnings::MIRROR_NOTES;
+use ottla_cli_shared::acl_warnings::MIRROR_NOTES;
 use ottla_client::{
     Admin, Error,
     admin::{Acl, AclFilter, AclOperation, AclResourceType},

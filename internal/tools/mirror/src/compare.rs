@@ -6,7 +6,7 @@ use std::{
     ops::Range,
 };
 
-use ottla_cli_base::{failure::Result, lookup::Partition};
+use ottla_cli_shared::{failure::Result, lookup::Partition};
 use ottla_client::consumer::Record;
 
 use crate::{

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
-use ottla_cli_base::failure::Result;
+use ottla_cli_shared::failure::Result;
 
 use crate::{
     mirror::Mirror,

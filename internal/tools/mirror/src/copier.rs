@@ -11,7 +11,7 @@ use std::{
 };
 
 use futures_util::FutureExt;
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::{Failure, Result},
     lookup::Partition,
 };

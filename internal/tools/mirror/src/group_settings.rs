@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_cli_base::failure::{Exit, Failure, Result};
+use ottla_cli_shared::failure::{Exit, Failure, Result};
 use ottla_client::{
     Error, ErrorKind,
     admin::{ConfigDescription, ConfigResource, ConfigSource},

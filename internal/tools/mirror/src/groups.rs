@@ -5,7 +5,7 @@
 use std::{collections::BTreeMap, ops::Range};
 
 use futures_util::{StreamExt, stream};
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::{Failure, Result},
     lookup::Partition,
     terminal::quoted,

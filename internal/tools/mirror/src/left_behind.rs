@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::{Exit, Failure},
     lookup::{ORDER_VIEW, SCHEDULE_TARGET},
     registry::{BrokerRegistry, Refusal, Version},

@@ -50,7 +50,7 @@ mod wider_access;
 
 use std::{path::PathBuf, time::Duration};
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     context::{Context, Options},
     failure::{Exit, Failure, Result},
     position,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_cli_base::failure::Failure;
+use ottla_cli_shared::failure::Failure;
 use ottla_client::Kafka;
 
 use crate::{notes::Notes, selection::Selection};

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::{Exit, Result},
     terminal,
 };

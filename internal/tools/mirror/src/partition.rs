@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, ops::Range, rc::Rc};
 
-use ottla_cli_base::{failure::Result, lookup::Partition, position::Gaps};
+use ottla_cli_shared::{failure::Result, lookup::Partition, position::Gaps};
 use ottla_client::admin::Commit;
 
 use crate::{

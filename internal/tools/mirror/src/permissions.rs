@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     acl_warnings::{MIRROR_NOTES, OLD_BROKERS, describe, is_for_network, never_matches},
     failure::{Exit, Failure, Result},
     terminal::quoted,

@@ -8,7 +8,7 @@ use std::{
     ops::Range,
 };
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::Result,
     lookup::{ORDER_TOPIC, ORDER_VIEW, Partition, SCHEDULE_TARGET},
     position,

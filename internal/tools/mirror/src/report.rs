@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::{Failure, Result},
     lookup::Partition,
     table::Format,

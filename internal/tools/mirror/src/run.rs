@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::{Exit, Failure, Result},
     interrupt::Interrupt,
     lookup::Partition,

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, rc::Rc};
 
 use futures_util::future::join_all;
-use ottla_cli_base::{failure::Result, lookup::SCHEDULE_TARGET};
+use ottla_cli_shared::{failure::Result, lookup::SCHEDULE_TARGET};
 use ottla_client::{
     Error,
     admin::{ConfigChanges, ConfigDescription, ConfigResource, ConfigSource},

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_cli_base::{lookup::Partition, terminal::quoted};
+use ottla_cli_shared::{lookup::Partition, terminal::quoted};
 use ottla_client::{
     Error, ErrorKind, Kafka,
     admin::{Commit, ShareGroupOffsets},

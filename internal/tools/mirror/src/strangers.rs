@@ -8,7 +8,7 @@ use std::{
     ops::Range,
 };
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::{Failure, Result},
     lookup::Partition,
 };

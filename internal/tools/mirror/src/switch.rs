@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     context::Context,
     failure::{Exit, Failure, Result},
     lookup::Partition,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
-use ottla_cli_base::lookup::Partition;
+use ottla_cli_shared::lookup::Partition;
 
 /// The settings of a topic of the source.
 #[derive(Eq, Ord, PartialEq, PartialOrd)]

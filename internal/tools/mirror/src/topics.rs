@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, rc::Rc};
 
-use ottla_cli_base::failure::{Failure, Result};
+use ottla_cli_shared::failure::{Failure, Result};
 use ottla_client::{
     ErrorKind,
     admin::{NewPartitions, NewTopic, TopicDescription},

@@ -2,7 +2,7 @@
 //!
 //! Only programs that repeat a commit after their restart need the ids. So an id that cannot be copied stops no switch.
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::{Exit, Failure, Result},
     lookup::Partition,
     terminal,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, btree_map::Entry};
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     acl_warnings::{OLD_BROKERS, describe, is_for_network},
     failure::{Exit, Failure, Result},
 };

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_cli_base::acl_warnings::MIRROR_NOTES;
+use ottla_cli_shared::acl_warnings::MIRROR_NOTES;
 use ottla_client::{
     Admin, Error, ErrorKind,
     admin::{

@@ -9,7 +9,7 @@ use std::{
     str::FromStr,
 };
 
-use ottla_cli_base::{acl_warnings::never_matches, units};
+use ottla_cli_shared::{acl_warnings::never_matches, units};
 use ottla_client::admin::{Acl, QuotaEntity, QuotaName};
 
 use super::{

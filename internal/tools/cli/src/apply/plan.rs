@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::{StreamExt, stream};
-use ottla_cli_base::acl_warnings::MIRROR_NOTES;
+use ottla_cli_shared::acl_warnings::MIRROR_NOTES;
 use ottla_client::{
     Admin, ErrorKind,
     admin::{

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_cli_base::units;
+use ottla_cli_shared::units;
 use ottla_client::admin::{ConfigDescription, ConfigEntry, ConfigSource};
 use ottla_health::retention::{elements, is_on, keeps_less};
 use ottla_mirror::OF_BROKERS;

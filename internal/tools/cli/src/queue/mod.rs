@@ -1,4 +1,4 @@
-//! `ottla queue`. A queue is a share group with its topics. `work` is in `ottla-cli-base`.
+//! `ottla queue`. A queue is a share group with its topics.
 
 mod control;
 pub(crate) mod create;
@@ -7,8 +7,7 @@ mod letters;
 mod list;
 mod retry;
 pub(crate) mod waiting;
-
-use ottla_cli_base::work;
+mod work;
 
 pub(crate) use self::control::PAUSED;
 use crate::{context::Context, failure::Result, terminal::Consent};

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use ottla_cli_base::registry::{
+use ottla_cli_shared::registry::{
     BrokerRegistry, Format, Reference, Refusal, Schema, Version, path_segment, version_path,
 };
 use serde::{Deserialize, de::DeserializeOwned};

@@ -1,6 +1,6 @@
 //! `ottla schema delete`.
 
-use ottla_cli_base::registry::{BrokerRegistry, Version, path_segment, version_path};
+use ottla_cli_shared::registry::{BrokerRegistry, Version, path_segment, version_path};
 use serde_json::Value;
 
 use super::counted;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ottla_cli_base::registry::Format;
+use ottla_cli_shared::registry::Format;
 use serde_json::Value;
 
 use crate::{

@@ -7,7 +7,7 @@ mod import;
 mod settings;
 mod show;
 
-use ottla_cli_base::registry::BrokerRegistry;
+use ottla_cli_shared::registry::BrokerRegistry;
 use ottla_text::amounts::counted;
 
 use crate::{context::Context, failure::Result};

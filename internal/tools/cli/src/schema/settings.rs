@@ -1,6 +1,6 @@
 //! `ottla schema config`: the level and the policy of compatibility, and the mode. The empty subject stands for the whole registry.
 
-use ottla_cli_base::registry::{BrokerRegistry, Refusal, path_segment};
+use ottla_cli_shared::registry::{BrokerRegistry, Refusal, path_segment};
 use serde_json::{Map, Value, json};
 
 use crate::{

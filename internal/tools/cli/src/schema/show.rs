@@ -2,7 +2,7 @@
 
 use std::io::{self, IsTerminal};
 
-use ottla_cli_base::registry::{self, BrokerRegistry, Reference, Version, path_segment, version_path};
+use ottla_cli_shared::registry::{self, BrokerRegistry, Reference, Version, path_segment, version_path};
 use serde::Deserialize;
 use serde_json::json;
 

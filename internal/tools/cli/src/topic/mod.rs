@@ -1,11 +1,11 @@
 //! `ottla topic`: its flags, and the commands that create, grow and delete.
 
+mod analyze;
 mod delete_records;
 mod replicas;
 mod show;
 
 use clap::value_parser;
-use ottla_cli_base::consume::analyze;
 use ottla_client::{
     Admin, ErrorKind,
     admin::{ConfigResource, NewPartitions, NewTopic, TopicDescription},

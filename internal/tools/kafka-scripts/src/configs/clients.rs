@@ -1,7 +1,7 @@
 //! `kafka-configs` for users, client ids and addresses: their quotas, and the SCRAM passwords of users.
 
 use ottla_cli::user::ITERATIONS;
-use ottla_cli_base::context::Pair;
+use ottla_cli_shared::context::Pair;
 use ottla_client::{
     Admin,
     admin::{QuotaChanges, QuotaDescription, QuotaEntity, QuotaName, ScramMechanism, UserChange},

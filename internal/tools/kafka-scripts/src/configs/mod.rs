@@ -4,7 +4,7 @@ mod clients;
 mod entity;
 mod resources;
 
-use ottla_cli_base::context::Context;
+use ottla_cli_shared::context::Context;
 
 use self::entity::{Entity, Name};
 use crate::{

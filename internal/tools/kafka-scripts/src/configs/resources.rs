@@ -1,7 +1,7 @@
 //! `kafka-configs` for topics, brokers and groups.
 
 use ottla_cli::config::warn_of_no_effect;
-use ottla_cli_base::{context::Pair, failure::Failure};
+use ottla_cli_shared::{context::Pair, failure::Failure};
 use ottla_client::{
     Admin,
     admin::{ConfigChanges, ConfigEntry, ConfigResource, ConfigSource},

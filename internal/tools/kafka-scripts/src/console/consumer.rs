@@ -1,10 +1,10 @@
 //! `kafka-console-consumer`.
 
-use ottla_cli_base::{
-    consume::{
-        self,
-        template::{Part, Template},
-    },
+use ottla_cli::consume::{
+    self,
+    template::{Part, Template},
+};
+use ottla_cli_shared::{
     context::{Context, TIMEOUT},
     failure::{Exit, Failure},
     terminal,

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ottla_cli_base::{escapes::unescaped, terminal};
+use ottla_cli::escapes::unescaped;
+use ottla_cli_shared::terminal;
 
 use crate::{args::Args, error::Result, settings};
 

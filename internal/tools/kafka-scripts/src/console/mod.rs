@@ -4,7 +4,7 @@ pub mod consumer;
 mod line_format;
 pub mod producer;
 
-use ottla_cli_base::context::Context;
+use ottla_cli_shared::context::Context;
 
 use crate::connection::set_default;
 

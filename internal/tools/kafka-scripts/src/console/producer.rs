@@ -1,10 +1,10 @@
 //! `kafka-console-producer`.
 
-use ottla_cli_base::{
-    context::Context,
+use ottla_cli::{
     escapes::Separator,
     produce::{self, ConsoleSyntax},
 };
+use ottla_cli_shared::context::Context;
 
 use super::{line_format::LineFormat, set_client_defaults};
 use crate::{

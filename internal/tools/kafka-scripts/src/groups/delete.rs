@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, slice};
 
 use ottla_cli::group::{Selection, is_missing, portions, selected};
-use ottla_cli_base::failure::Exit;
+use ottla_cli_shared::failure::Exit;
 use ottla_client::Admin;
 
 use super::print_error;

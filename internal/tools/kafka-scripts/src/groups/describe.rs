@@ -6,7 +6,7 @@ use std::{
 };
 
 use ottla_cli::group::lag::{self, GroupProgress};
-use ottla_cli_base::{lookup::Partition, terminal};
+use ottla_cli_shared::{lookup::Partition, terminal};
 use ottla_client::{
     Admin,
     admin::{GroupDescription, MemberDescription},

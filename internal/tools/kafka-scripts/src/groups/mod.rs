@@ -8,7 +8,7 @@ mod reset;
 use std::collections::BTreeSet;
 
 use ottla_cli::group::Selection;
-use ottla_cli_base::{
+use ottla_cli_shared::{
     context::{Context, TIMEOUT},
     failure::Exit,
 };

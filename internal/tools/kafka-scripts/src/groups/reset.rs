@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use ottla_cli::group::{Selection, is_missing, lag, offsets_file, reset::selections, selected};
-use ottla_cli_base::{position::Position, terminal};
+use ottla_cli_shared::{position::Position, terminal};
 use ottla_client::{Admin, admin::GroupOffsets};
 
 use super::print_error;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use ottla_cli_base::lookup;
+use ottla_cli_shared::lookup;
 use ottla_client::{
     Admin,
     admin::{ConfigDescription, ConfigResource, PartitionDescription, TopicDescription},

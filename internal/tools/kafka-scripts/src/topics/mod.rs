@@ -3,7 +3,7 @@
 mod describe;
 
 use ottla_cli::config;
-use ottla_cli_base::{
+use ottla_cli_shared::{
     context::{Context, Pair, setting},
     lookup,
 };

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bytes::BytesMut;
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::{Exit, Failure, Result},
     terminal,
 };

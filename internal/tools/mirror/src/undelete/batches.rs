@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, ops::Range, time::Duration};
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::{Exit, Failure, Result},
     lookup::Partition,
 };

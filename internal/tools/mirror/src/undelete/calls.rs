@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::{Exit, Failure, Result},
     operator,
 };

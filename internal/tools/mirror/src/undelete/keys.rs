@@ -10,7 +10,7 @@ use std::{
     ops::Range,
 };
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::{Failure, Result},
     lookup::{DEAD_LETTERS_ENABLE, Partition},
     terminal,

@@ -4,7 +4,7 @@
 //! Its metadata is `TIME NAME PARTITIONS GROUPS PAUSED...`. It may have only the first two words, as it does just after the topic's
 //! creation.
 
-use ottla_cli_base::failure::Result;
+use ottla_cli_shared::failure::Result;
 use ottla_client::{Admin, admin::Commit};
 pub use ottla_records::copied::UNDELETE_GROUP as MARK_GROUP;
 

@@ -29,7 +29,7 @@ mod steps;
 
 use std::{collections::BTreeMap, net::SocketAddr};
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     context::{Context, Options},
     failure::{Exit, Failure, Result},
 };

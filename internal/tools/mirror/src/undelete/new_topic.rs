@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::Result,
     lookup::{self, DEAD_LETTERS_ENABLE, ORDER_TOPIC, ORDER_VIEW, SCHEDULE_TARGET},
     terminal,

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::{Failure, Result},
     lookup::Partition,
     terminal::{self, quoted},

@@ -4,7 +4,7 @@
 
 use std::ops::Range;
 
-use ottla_cli_base::{
+use ottla_cli_shared::{
     failure::Result,
     terminal::{self, quoted},
 };

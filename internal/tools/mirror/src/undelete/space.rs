@@ -1,6 +1,6 @@
 //! Keeps the copy from filling the disk of a single broker, and from taking it past the limit at which the broker deletes records.
 
-use ottla_cli_base::failure::{Failure, Result};
+use ottla_cli_shared::failure::{Failure, Result};
 use ottla_client::{Admin, admin::ConfigResource};
 
 use super::Original;

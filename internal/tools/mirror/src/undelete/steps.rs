@@ -5,7 +5,7 @@ use std::{
     rc::Rc,
 };
 
-use ottla_cli_base::{failure::Result, lookup, terminal};
+use ottla_cli_shared::{failure::Result, lookup, terminal};
 use ottla_client::admin::{NewPartitions, RecordsToDelete};
 
 use super::{

@@ -5,7 +5,7 @@ use std::{
     ops::RangeInclusive,
 };
 
-use ottla_cli_base::registry::{Reference, Version};
+use ottla_cli_shared::registry::{Reference, Version};
 use serde_json::{Map, Value};
 
 use crate::schema::settings::{IMPORT, READWRITE};

@@ -9,7 +9,7 @@ mod write;
 
 use std::path::PathBuf;
 
-use ottla_cli_base::registry::BrokerRegistry;
+use ottla_cli_shared::registry::BrokerRegistry;
 
 use self::plan::Plan;
 use super::{counted, settings};

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_cli_base::registry::{BrokerRegistry, Refusal, SCHEMA_BYTES_MAX, Schema, Version, path_segment};
+use ottla_cli_shared::registry::{BrokerRegistry, Refusal, SCHEMA_BYTES_MAX, Schema, Version, path_segment};
 use serde_json::{Value, json};
 
 use super::contents::{Contents, SubjectVersion};

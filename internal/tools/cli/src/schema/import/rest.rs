@@ -9,7 +9,7 @@ use std::{
     thread,
 };
 
-use ottla_cli_base::registry::{self, Http, Version, path_segment, version_path};
+use ottla_cli_shared::registry::{self, Http, Version, path_segment, version_path};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 

@@ -1,6 +1,6 @@
 //! Replays the topic in which the registry of Confluent, Karapace or Redpanda keeps its data. Keys and values are JSON.
 
-use ottla_cli_base::registry::Version;
+use ottla_cli_shared::registry::Version;
 use ottla_client::consumer::Record;
 use serde::{Deserialize, de::Error};
 use serde_json::{Map, Value};

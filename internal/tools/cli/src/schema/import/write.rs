@@ -1,6 +1,6 @@
 //! Makes the changes of a plan in the mode IMPORT, and leaves that mode again, also after a failure or a signal.
 
-use ottla_cli_base::registry::{BrokerRegistry, Refusal, Version, path_segment};
+use ottla_cli_shared::registry::{BrokerRegistry, Refusal, Version, path_segment};
 use serde_json::{Value, json};
 
 use super::{contents::Contents, plan::Plan};

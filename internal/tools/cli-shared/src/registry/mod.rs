@@ -6,15 +6,14 @@ mod version;
 use ottla_schema::Options;
 pub use ottla_schema::{Definition, Format, Http, Reference, SCHEMA_BYTES_MAX, path_segment};
 
-pub(crate) use self::version::{Versions, definition};
 pub use self::{
     broker::{BrokerRegistry, Refusal},
-    version::{Schema, Version, version_path},
+    version::{Schema, Version, Versions, definition, version_path},
 };
 use crate::context::Context;
 
 /// The URL of another registry: that of a flag, or else of the properties.
-pub(crate) fn url<'a>(flag: Option<&'a str>, context: &'a Context) -> Option<&'a str> {
+pub fn url<'a>(flag: Option<&'a str>, context: &'a Context) -> Option<&'a str> {
     // Java's clients take a list.
     flag.or(context.property("schema.registry.url"))?.split(",http").next()
 }

@@ -6,6 +6,7 @@ mod encode;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod input;
+mod json_record;
 mod mistakes;
 mod parser;
 mod sender;

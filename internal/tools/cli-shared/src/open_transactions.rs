@@ -74,10 +74,7 @@ pub async fn find(admin: &Admin, partitions: &[Partition]) -> Result<Vec<OpenTra
 
 /// The partitions whose end readers of committed records cannot reach, each with the offset at which they stop.
 /// This is cheaper than describing all producers.
-pub(crate) async fn held_back(
-    admin: &Admin,
-    partitions: &[Partition],
-) -> Result<Vec<(Partition, i64)>, Error> {
+pub async fn held_back(admin: &Admin, partitions: &[Partition]) -> Result<Vec<(Partition, i64)>, Error> {
     let places = || partitions.iter().map(|(topic, number)| (topic.clone(), *number, OffsetSpec::Latest));
     let ends: Result<Vec<_>, _> =
         admin.list_offsets(places()).await?.into_iter().map(|(.., end)| end).collect();

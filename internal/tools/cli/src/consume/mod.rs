@@ -1,12 +1,10 @@
 //! `ottla consume`: `source` reads the chosen records, `matching` filters them, `decode` and `template` shape them, and
-//! `output` writes them. [`get`] and [`analyze`] read in the same way, and `share` reads from a queue.
+//! `output` writes them. `ottla get` and `ottla topic analyze` read in the same way, and `share` reads from a queue.
 
-pub mod analyze;
-mod decode;
-pub mod get;
+pub(crate) mod decode;
 mod growth;
-mod matching;
-mod output;
+pub(crate) mod matching;
+pub(crate) mod output;
 mod range;
 mod schemas;
 pub(crate) mod share;
@@ -50,7 +48,7 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 pub struct Flags {
     /// The topics to read
     #[arg(value_name = "TOPIC", required_unless_present = "include")]
-    topics: Vec<String>,
+    pub(crate) topics: Vec<String>,
     /// Whether the command waits for a broker that has gone, even if it has a timeout.
     #[arg(skip)]
     pub outlasts_outages: bool,
@@ -62,71 +60,71 @@ pub struct Flags {
     pub stops_at_transactions: bool,
     /// Read the topics whose whole name matches
     #[arg(long, value_name = "REGEX", conflicts_with = "topics")]
-    include: Option<String>,
+    pub(crate) include: Option<String>,
     /// Read the view of an ordered topic, which has the records of all partitions in one order
     #[arg(long, conflicts_with_all = ["include", "partition"])]
-    ordered: bool,
+    pub(crate) ordered: bool,
     /// With `--ordered`, the topic that the user has named. Its subjects count for the view.
     #[arg(skip)]
-    viewed: Option<String>,
+    pub(crate) viewed: Option<String>,
     /// Where to start in each partition, unless the group has committed an offset [default: beginning]
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
-    from: Option<Position>,
+    pub(crate) from: Option<Position>,
     /// Stop before this position, or at the end if that comes first [default: wait for new records]
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true)]
-    until: Option<Position>,
+    pub(crate) until: Option<Position>,
     /// Stop after this many records
     #[arg(long, short = 'n', value_name = "N")]
-    count: Option<u64>,
+    pub(crate) count: Option<u64>,
     /// Stop if nothing arrives for this long
     #[arg(long, value_name = "DURATION", value_parser = position::duration)]
-    idle: Option<Duration>,
+    pub(crate) idle: Option<Duration>,
     /// Join this group, and commit the printed records
     #[arg(long, short, conflicts_with = "partition")]
-    group: Option<String>,
+    pub(crate) group: Option<String>,
     /// Join this share group, and accept the printed records. To run a program for each job, use `ottla queue work`
     #[arg(long, value_name = "GROUP")]
     #[arg(conflicts_with_all = ["group", "include", "partition", "from", "until", "read_committed", "grep", "text", "filter"])]
-    share: Option<String>,
+    pub(crate) share: Option<String>,
     /// With --share: acquire, print and accept up to this many records at a time [default: 1]
     #[arg(long, value_name = "N", requires = "share", value_parser = clap::value_parser!(u16).range(1..))]
-    batch: Option<u16>,
+    pub(crate) batch: Option<u16>,
     /// Read only these partitions. Can be repeated
     #[arg(long, short, value_delimiter = ',')]
-    partition: Vec<i32>,
+    pub(crate) partition: Vec<i32>,
     /// Skip aborted transactions, and wait for open ones. This is the default, unless you set isolation.level
     #[arg(long)]
-    read_committed: bool,
+    pub(crate) read_committed: bool,
     #[command(flatten)]
-    matching: Box<matching::Flags>,
+    pub(crate) matching: Box<matching::Flags>,
     /// How to print a record [default: '%s\n']
     #[arg(long, short, value_name = "TEMPLATE", allow_hyphen_values = true)]
     pub format: Option<Template>,
     /// Print the key and this text before each value
     #[arg(long, short = 'K', value_name = "TEXT", conflicts_with = "format")]
-    key_separator: Option<Separator>,
+    pub(crate) key_separator: Option<Separator>,
     /// Print this text for a null key, value or header value [default: nothing]
     #[arg(long, value_name = "TEXT")]
-    null: Option<String>,
+    pub(crate) null: Option<String>,
     /// How to show keys. Numbers are big-endian
     #[arg(long, value_name = "TYPE", value_parser = decode::encodings())]
-    key_as: Option<Encoding>,
+    pub(crate) key_as: Option<Encoding>,
     /// How to show values
     #[arg(long, value_name = "TYPE", value_parser = decode::encodings())]
-    value_as: Option<Encoding>,
+    pub(crate) value_as: Option<Encoding>,
     /// How to read ambiguous Protobuf records: java or python for their writer, or a message's name for KafkaJS
     #[arg(long, value_name = "CHOICE")]
-    protobuf_as: Option<ProtobufChoice>,
+    pub(crate) protobuf_as: Option<ProtobufChoice>,
     /// Decode with the schemas of this registry [default: the property schema.registry.url, or the broker's registry]
     #[arg(long, value_name = "URL")]
-    schema_registry: Option<String>,
+    pub(crate) schema_registry: Option<String>,
     /// Print no progress and no final count
     #[arg(long, short)]
-    quiet: bool,
+    pub(crate) quiet: bool,
 }
 
 /// Where the records go.
-trait Sink {
+pub(crate) trait Sink {
     fn take(&mut self, record: Record) -> Result;
 
     fn flush(&mut self) -> Result {
@@ -165,7 +163,12 @@ pub async fn for_each(topic: &str, mut each: &mut dyn FnMut(&Record) -> Result, 
 }
 
 /// Gives a sink all records up to `--until`.
-async fn read_all(flags: &Flags, sink: &mut dyn Sink, interrupt: &Interrupt, context: &Context) -> Result {
+pub(crate) async fn read_all(
+    flags: &Flags,
+    sink: &mut dyn Sink,
+    interrupt: &Interrupt,
+    context: &Context,
+) -> Result {
     let mut source = Source::open(flags, context).await?;
     copy(&mut source, sink, interrupt, flags, context).await?;
     source.note_compaction(flags).await;

@@ -3,8 +3,8 @@
 use ottla_client::consumer::Record;
 use ottla_search::{Analysis, Encoding, Report};
 
-use super::{Sink, decode, matching, read_all};
 use crate::{
+    consume::{self, Sink, decode, matching, read_all},
     context::Context,
     failure::Result,
     interrupt::Interrupt,
@@ -54,7 +54,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     let mut counter = Counter { analysis: Analysis::new(partitions.iter().map(|it| it.1)), read: 0 };
     let topics = vec![topic];
     let until = Some(Position::End);
-    let range = super::Flags {
+    let range = consume::Flags {
         topics,
         from,
         until,

@@ -9,14 +9,14 @@ use ottla_client::{Admin, consumer::Record};
 use ottla_schema::ProtobufChoice;
 use ottla_search::{Encoding, Key, STRAY_KEY_WARNING};
 
-use super::{
-    Sink,
-    decode::{self, Decoder},
-    output::Output,
-    read_all,
-    template::Template,
-};
 use crate::{
+    consume::{
+        self, Sink,
+        decode::{self, Decoder},
+        output::Output,
+        read_all,
+        template::Template,
+    },
     context::Context,
     failure::{Exit, Failure, Result},
     interrupt::Interrupt,
@@ -88,9 +88,9 @@ impl Sink for Last<'_> {
 pub async fn run(flags: Flags, context: &Context) -> Result {
     let Flags { topic, key: text, partition, format, key_as, value_as, protobuf_as, schema_registry } = flags;
     let reading =
-        super::Flags { key_as, value_as, protobuf_as, schema_registry, quiet: true, ..Default::default() };
+        consume::Flags { key_as, value_as, protobuf_as, schema_registry, quiet: true, ..Default::default() };
     let mut decoder = Decoder::new(&reading, None, context)?;
-    let shape = super::Flags { format, ..reading };
+    let shape = consume::Flags { format, ..reading };
     let mut output = Output::new(&shape, context)?;
     let admin = context.admin().await?;
     output.decoder.connect(&admin);
@@ -157,7 +157,7 @@ async fn find(
                 continue;
             }
             let start = rest.end.saturating_sub(window).max(rest.start);
-            let range = super::Flags {
+            let range = consume::Flags {
                 topics: vec![candidate.0.to_string()],
                 partition: vec![candidate.1],
                 from: Some(if start == *first { Position::Beginning } else { Position::Offset(start) }),

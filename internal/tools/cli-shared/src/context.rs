@@ -188,7 +188,7 @@ impl Context {
     }
 
     /// Applies the user's time limit to a call that would otherwise wait until its connection times out.
-    pub(crate) async fn limit<T>(&self, call: impl Future<Output = T>) -> Result<T> {
+    pub async fn limit<T>(&self, call: impl Future<Output = T>) -> Result<T> {
         if !self.has_own_timeout() {
             return Ok(call.await);
         }

@@ -5,10 +5,10 @@ use memchr::memmem::Finder;
 use ottla_client::{Record, producer::Header};
 use ottla_schema::Part;
 
-use super::{ConsoleSyntax, Flags, encode::Encoder};
+use super::{ConsoleSyntax, Flags, encode::Encoder, json_record};
 use crate::{
     failure::{Exit, Failure, Result},
-    json_record, terminal,
+    terminal,
 };
 
 /// The layout of the input.

@@ -45,7 +45,7 @@ pub fn version_path(subject: &str, version: impl Display) -> String {
 }
 
 /// A registry of either kind.
-pub(crate) trait Versions {
+pub trait Versions {
     fn version(&self, target: &str) -> Result<Option<Version>>;
 }
 
@@ -62,7 +62,7 @@ impl Versions for Http {
 }
 
 /// Fetches the references of a schema, and parses it. The inner error says why the schema is unusable.
-pub(crate) fn definition(registry: &dyn Versions, schema: &Schema) -> Result<Result<Definition, String>> {
+pub fn definition(registry: &dyn Versions, schema: &Schema) -> Result<Result<Definition, String>> {
     let mut walk = ReferenceWalk::new(&schema.references);
     while let Some(Reference { name, subject, version }) = walk.next_missing() {
         let Some(found) = registry.version(&(version_path(&subject, version) + "?deleted=true"))? else {
