@@ -110,13 +110,3 @@ pub use server::Server;
 #[doc(hidden)]
 pub use storage::Kept;
 pub use temporary::{FaultError, Faults, Temporary, TemporaryBuilder};
-
-#[cfg(feature = "fuzzing")]
-#[doc(hidden)]
-pub mod fuzzing {
-    pub use crate::tokens::{
-        issuer::Issuer,
-        keys::Keys,
-        rules::{Rules, check},
-    };
-}

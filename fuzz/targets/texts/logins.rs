@@ -8,7 +8,7 @@ use ottla_engine::rules::{
 };
 use ottla_fuzz_checks::parsers::{parts, texts};
 use ottla_mqtt::fuzzing::upgrade;
-use ottla_server::fuzzing::{Issuer, Keys, Rules, check};
+use ottla_security::token::{Issuer, Keys, Rules, check};
 use ottla_tls::Pem;
 
 static ISSUER: LazyLock<(Issuer, Keys)> = LazyLock::new(|| {

@@ -9,12 +9,13 @@ use std::{
 
 use ottla_engine::{UserChange, credentials};
 use ottla_protocol::messages::metadata::MetadataRequest;
+use ottla_security::token::Issuer;
 use ottla_storage::{Clock, SeededRandom, SystemClock};
 use ottla_testing_internal::{Authority, eventually};
 use serde_json::json;
 
 use super::Server;
-use crate::tokens::{ADDRESS, issuer::Issuer};
+use crate::tokens::ADDRESS;
 
 /// Returns the whole response.
 fn call(server: &Server, token: &str, request: &str, body: &str) -> String {

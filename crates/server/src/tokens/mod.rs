@@ -1,18 +1,10 @@
-//! Checks the tokens of clients that authenticate with OAUTHBEARER, or over HTTP.
+//! Gives a listener the keys of its identity provider, for clients that authenticate with OAUTHBEARER or over HTTP.
 //!
-//! | module | contents |
-//! |---|---|
-//! | `rules` | the check of one token |
-//! | `keys` | the public keys of the identity provider |
-//! | `source` | reads them from a file or a server |
+//! `source` reads the keys from a file or a server. The check of a token is in `ottla_security::token`.
 //!
 //! A thread reads the keys again from time to time, and when a token names an unknown one. No network thread waits for
 //! it: the client is refused, and can try again.
 
-#[cfg(any(test, feature = "fuzzing"))]
-pub mod issuer;
-pub mod keys;
-pub mod rules;
 mod source;
 
 use std::{
@@ -28,6 +20,7 @@ use std::{
 
 use ottla_engine::settings::{BROKER, BrokerSettings, Setting, Value};
 use ottla_kafka::{TokenCheck, TokenUser};
+use ottla_security::token::{self, Keys, Refusal, Rules};
 use ottla_storage::{
     Clock,
     conditions::{Case, Cause, Conditions},
@@ -35,11 +28,7 @@ use ottla_storage::{
 use parking_lot::RwLock;
 use thiserror::Error;
 
-use self::{
-    keys::Keys,
-    rules::{Refusal, Rules},
-    source::{Source, SourceError},
-};
+use self::source::{Source, SourceError};
 use crate::causes::{TOKEN_KEYS_MISSING, TOKEN_KEYS_OUTDATED};
 
 /// The setting with the address of the keys.
@@ -197,12 +186,13 @@ impl fmt::Debug for Tokens {
 impl TokenCheck for Tokens {
     fn check(&self, token: &str) -> Result<TokenUser, String> {
         let keys = self.keys.read().clone();
-        let checked = rules::check(token, &keys, &self.rules, self.clock.wall().0);
+        let checked = token::check(token, &keys, &self.rules, self.clock.wall().0);
         if checked == Err(Refusal::UnknownKey) {
             // If this fails, the thread has such a request already.
             let _ = self.unknown_key.try_send(());
         }
-        checked.map_err(|why| match self.has_keys() {
+        let user = checked.map(|it| TokenUser { name: it.name, expires_in: it.expires_in });
+        user.map_err(|why| match self.has_keys() {
             true => why.to_string(),
             false => "the broker has no keys of the identity provider".into(),
         })
@@ -298,11 +288,12 @@ mod tests {
     use std::{fs, net::TcpListener, path::Path, time::Instant};
 
     use ottla_outbound::HttpClient;
+    use ottla_security::token::Issuer;
     use ottla_storage::ManualClock;
     use ottla_testing_internal::eventually;
     use serde_json::json;
 
-    use super::{issuer::Issuer, *};
+    use super::*;
 
     const PACE: Pace = Pace {
         refresh: Duration::from_secs(3600),

@@ -12,10 +12,9 @@ use std::{
 };
 
 use ottla_outbound::{CertificateDer, HttpClient, HttpError, Proxies, TrustError, Uri, trusted};
+use ottla_security::token::Keys;
 use percent_encoding::percent_decode_str;
 use thiserror::Error;
-
-use super::keys::Keys;
 
 /// The maximum size of a document in bytes.
 const DOCUMENT_BYTES_MAX: usize = 1 << 20;
@@ -135,13 +134,13 @@ mod tests {
         thread,
     };
 
+    use ottla_security::token::Issuer;
     use rustls::{
         ServerConfig, ServerConnection, StreamOwned,
         pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer},
     };
 
     use super::*;
-    use crate::tokens::issuer::Issuer;
 
     #[test]
     fn addresses_are_checked() {

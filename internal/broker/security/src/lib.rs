@@ -1,4 +1,4 @@
-//! Authentication and authorization: the rules of users, permissions, certificates and quotas.
+//! Authentication and authorization: the rules of users, permissions, tokens, certificates and quotas.
 //!
 //! | module | contents |
 //! |---|---|
@@ -9,6 +9,7 @@
 //! | `scram` | SCRAM (RFC 5802): stored credentials, and the server's side of an exchange |
 //! | `decoys` | credentials for unknown users that look like the stored ones |
 //! | `plain` | the message of SASL PLAIN (RFC 4616) |
+//! | `token` | the check of signed tokens (JWT), for OAUTHBEARER and HTTP |
 //! | `certificate_name` | the names of users that follow from their certificates |
 //! | `quota` | quotas, and which one counts for a client |
 //! | `quota_usage` | how much of their quotas clients have used |
@@ -29,6 +30,7 @@ mod quota_usage;
 mod resource;
 mod scram;
 mod subject;
+pub mod token;
 
 pub use acl::{Acl, AclFilter, Acls, Client, NameFilter, Permission, Policy, Reason};
 pub use certificate_name::{InvalidRules, NameRules, distinguished_name};
@@ -50,3 +52,5 @@ pub use subject::is_certificate_subject;
 
 /// The user of clients that do not authenticate.
 pub const ANONYMOUS: &str = "ANONYMOUS";
+/// The maximum length of each text of a permission, and of a user's name, in bytes.
+pub const SECURITY_TEXT_MAX: usize = 1000;

@@ -56,7 +56,11 @@ impl Keys {
     }
 
     /// The keys to try for a token with this key id and algorithm.
-    pub fn fitting(&self, id: Option<&str>, algorithm: Algorithm) -> impl Iterator<Item = &DecodingKey> {
+    pub(super) fn fitting(
+        &self,
+        id: Option<&str>,
+        algorithm: Algorithm,
+    ) -> impl Iterator<Item = &DecodingKey> {
         let fits = move |key: &&Key| {
             (id.is_none() || key.id.as_deref() == id)
                 && key.key.family() == algorithm.family()

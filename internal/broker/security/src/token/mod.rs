@@ -1,17 +1,32 @@
-//! The check of one token, a JSON Web Token (RFC 7519), as Kafka does it. It does no I/O and reads no clock.
+//! The check of one token, a JSON Web Token (RFC 7519), as Kafka does it.
+//!
+//! The caller supplies the time and the [`Keys`] of the identity provider. `ottla-server` downloads those.
+
+#[cfg(any(test, feature = "test-issuer"))]
+mod issuer;
+mod keys;
 
 use std::time::Duration;
 
 use jsonwebtoken::{Validation, decode, decode_header};
-use ottla_engine::{SECURITY_TEXT_MAX, rules::is_certificate_subject};
-use ottla_kafka::TokenUser;
 use serde_json::{Map, Value};
 use thiserror::Error;
 
-use super::keys::Keys;
+#[cfg(any(test, feature = "test-issuer"))]
+pub use self::issuer::Issuer;
+pub use self::keys::Keys;
+use crate::{SECURITY_TEXT_MAX, is_certificate_subject};
 
 /// The maximum length of a token in bytes.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
+
+/// A user whose token was valid.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct TokenUser {
+    pub name: String,
+    /// How long the token is valid.
+    pub expires_in: Duration,
+}
 
 /// The claims that a token must have.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -142,7 +157,6 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::tokens::issuer::Issuer;
 
     /// The time of all checks, in seconds.
     const NOW: i64 = 1_700_000_000;
