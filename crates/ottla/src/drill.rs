@@ -16,10 +16,7 @@ use ottla_cli::{
     terminal::{self, escaped, quoted},
 };
 use ottla_health::consumers::time_span;
-use ottla_server::{
-    Error,
-    topic_server::{Directory, DrillServer},
-};
+use ottla_server::{Directory, Error};
 use ottla_storage::{Clock, SystemClock};
 use ottla_storage_bucket::{
     cuts::{Target, show_time},
@@ -28,7 +25,9 @@ use ottla_storage_bucket::{
 use ottla_text::amounts::counted;
 use tokio::task::spawn_blocking;
 
-use crate::{args::DrillArgs, bucket, progress, serve::raise_file_limit, storage};
+use crate::{
+    args::DrillArgs, backup_server::DrillServer, bucket, progress, serve::raise_file_limit, storage,
+};
 
 /// The two kinds have different exit codes.
 enum DrillError {

@@ -3,12 +3,14 @@
 //! Modules:
 //! - `args` has the flags. `serve`, `temporary`, `init`, `storage`, `bucket`, `drill`, `undelete`, `repair`, `cluster`, `user`, `gateway` and
 //!   `health` are commands.
+//! - `backup_server` serves a continuous backup to `drill` and `undelete`, through a `private_server`.
 //! - `service` handles signals and systemd. `log` and `output` write the log, and `start_output` the lines of a start.
 //! - In the images, `own_broker` leads commands to the container's broker, and `container` checks the temporary directory.
 //!   `kafka_image` starts the broker of `ottla-kafka`.
 //! - `glibc` and `program_pages` keep the process small.
 
 mod args;
+mod backup_server;
 mod bucket;
 mod causes;
 mod cluster;
@@ -28,6 +30,7 @@ mod manual;
 mod output;
 mod own_broker;
 mod owner;
+mod private_server;
 mod program_pages;
 mod progress;
 mod repair;

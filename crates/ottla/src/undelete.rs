@@ -13,10 +13,7 @@ use ottla_cli::{
     undelete::{Destination, NameUse, Original, Outcome},
 };
 use ottla_records::TimestampMs;
-use ottla_server::{
-    Error,
-    topic_server::{Directory, TopicServer},
-};
+use ottla_server::{Directory, Error};
 use ottla_storage_bucket::{
     Bucket, OpenError,
     claims::check_kind,
@@ -25,7 +22,9 @@ use ottla_storage_bucket::{
 };
 use tokio::task::spawn_blocking;
 
-use crate::{args::UndeleteArgs, bucket, progress, serve::raise_file_limit, storage};
+use crate::{
+    args::UndeleteArgs, backup_server::TopicServer, bucket, progress, serve::raise_file_limit, storage,
+};
 
 const UNLISTED: &str = "A deletion appears in the list within a few seconds. \
                         With --at TIME, the command brings back any topic as it was at that time, also one that the list lacks.";

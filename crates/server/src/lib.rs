@@ -72,7 +72,6 @@ pub mod listener_security;
 mod measured;
 mod mqtt;
 mod parts;
-mod private_server;
 #[doc(hidden)]
 pub mod renewal;
 mod restored;
@@ -84,8 +83,6 @@ mod server;
 mod storage;
 mod temporary;
 mod tokens;
-#[doc(hidden)]
-pub mod topic_server;
 mod user_names;
 
 pub use builder::Builder;
@@ -109,4 +106,6 @@ pub use running::Description;
 pub use server::Server;
 #[doc(hidden)]
 pub use storage::Kept;
+#[doc(hidden)]
+pub use temporary::directory::Directory;
 pub use temporary::{FaultError, Faults, Temporary, TemporaryBuilder};

@@ -4,7 +4,7 @@
 
 use std::{error::Error, fs, sync::Arc};
 
-use ottla_server::topic_server::Directory;
+use ottla_server::Directory;
 use ottla_storage::{SystemClock, SystemRandom};
 use ottla_storage_bucket::{
     Bucket,

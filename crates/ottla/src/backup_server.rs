@@ -2,17 +2,14 @@
 
 use std::{net::SocketAddr, sync::Arc};
 
+use ottla_server::{Directory, Error};
 use ottla_storage::TopicRow;
 use ottla_storage_bucket::{
     Bucket, OpenError,
     restore::{OpenDrill, OpenTopic, ReadTopic, RestoreOptions, Restored, open_drill, open_topic},
 };
 
-pub use crate::temporary::directory::Directory;
-use crate::{
-    Error,
-    private_server::{Preparation, PrivateServer},
-};
+use crate::private_server::{Preparation, PrivateServer};
 
 /// Dropping it stops the server.
 pub struct TopicServer {

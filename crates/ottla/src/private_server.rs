@@ -7,15 +7,13 @@
 use std::{fs, path::PathBuf, sync::Arc};
 
 use ottla_engine::{ADMIN, ADMIN_PASSWORD};
+use ottla_server::{
+    Directory, Error, Parts, Server,
+    config::{self, Config, Flags},
+};
 use ottla_storage::{Random, SystemClock, SystemRandom};
 use ottla_storage_bucket::Bucket;
 use ottla_storage_local::{Environment, LocalStorage, Options, RealDisk};
-
-use crate::{
-    Error, Parts, Server,
-    config::{self, Config, Flags},
-    temporary::directory::Directory,
-};
 
 /// Nothing may expire or appear while the data is read.
 const SETTINGS: [&str; 4] = [
@@ -26,7 +24,7 @@ const SETTINGS: [&str; 4] = [
 ];
 
 /// The arguments of the restore that opens the storage.
-pub(crate) struct Preparation {
+pub struct Preparation {
     pub environment: Environment,
     pub dir: PathBuf,
     pub options: Options,
@@ -36,7 +34,7 @@ pub(crate) struct Preparation {
 }
 
 /// Dropping it stops the server.
-pub(crate) struct PrivateServer {
+pub struct PrivateServer {
     pub server: Server,
     password: String,
     bucket: Bucket,
@@ -44,7 +42,7 @@ pub(crate) struct PrivateServer {
 
 impl Preparation {
     /// `faults` gets the reason if the storage cannot go on.
-    pub(crate) fn new(
+    pub fn new(
         directory: &Directory,
         bucket: &Bucket,
         faults: Arc<dyn Fn(&str) + Send + Sync>,
@@ -80,7 +78,7 @@ impl Preparation {
         Ok(Self { environment, dir, options, bucket: bucket.child(), config, password })
     }
 
-    pub(crate) fn serve(self, storage: LocalStorage) -> Result<PrivateServer, Error> {
+    pub fn serve(self, storage: LocalStorage) -> Result<PrivateServer, Error> {
         let parts = Parts { storage: Some(Box::new(storage)), ..Parts::default() };
         let server = Server::start_blocking(self.config, parts)?;
         Ok(PrivateServer { server, password: self.password, bucket: self.bucket })
@@ -89,7 +87,7 @@ impl Preparation {
 
 impl PrivateServer {
     /// The client properties that log in.
-    pub(crate) fn login(&self) -> [(&'static str, &str); 4] {
+    pub fn login(&self) -> [(&'static str, &str); 4] {
         [
             ("security.protocol", "SASL_PLAINTEXT"),
             ("sasl.mechanism", "SCRAM-SHA-256"),
