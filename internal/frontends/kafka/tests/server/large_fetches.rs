@@ -1,20 +1,13 @@
 //! A fetch gets as much of a partition as it asks for, wherever the records are.
 
-#![expect(clippy::disallowed_methods, reason = "the broker follows the time of the machine")]
-
-use std::{
-    ops::Range,
-    path::Path,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{ops::Range, path::Path, sync::Arc};
 
 use ottla_protocol::{
     ErrorCode, Records,
     messages::fetch::{FetchPartition, FetchRequest, FetchTopic},
 };
 use ottla_records::Batches;
-use ottla_storage::{SeededRandom, SystemClock};
+use ottla_storage::{Clock, ManualClock, SeededRandom, SystemClock};
 use ottla_storage_local::{Environment, LocalStorage, Options, RealDisk, Sorting};
 use ottla_testing_internal::{Setup, TestBroker, TestClient, eventually};
 
@@ -22,8 +15,6 @@ use crate::support::{Topic, batch, create, produce};
 
 /// 100 of them have a little less than 10 MiB.
 const VALUE_BYTES: usize = 100_000;
-/// After this time, the broker answers with the records that it has read.
-const CONTINUING_TIME_MAX: Duration = Duration::from_secs(3);
 
 /// Starts a broker, and writes 100 batches that all leave its memory.
 fn filled(dir: &Path, sorting: Sorting, settings: &[&str]) -> (TestBroker, Topic) {
@@ -35,7 +26,9 @@ fn filled(dir: &Path, sorting: Sorting, settings: &[&str]) -> (TestBroker, Topic
     };
     let options = Options { sorting, run_bytes: 20_000, wal_file_bytes: 1 << 20, ..Options::default() };
     let storage = LocalStorage::open(environment, dir, &options).unwrap();
-    let broker = TestBroker::over(storage, &Setup { settings, ..Setup::default() });
+    // A fetch stops reading after three seconds. This clock stands still, so a slow machine gives the same response.
+    let clock = Arc::new(ManualClock::at(SystemClock::new().wall().0));
+    let broker = TestBroker::over(storage, &Setup { settings, clock, ..Setup::default() });
     let mut client = broker.client();
     let large = batch(&[&"x".repeat(VALUE_BYTES)]);
     let topic = create(&mut client, "t", 1);
@@ -75,11 +68,8 @@ fn one_response_has_the_records_of_segments_or_sealed_files_and_the_newest_ones(
         produce(&mut client, 13, &topic, 0, &batch(&["the newest"]));
         for isolation_level in [0, 1] {
             let mut expect = |offsets: Range<i64>, max_bytes| {
-                let began = Instant::now();
                 let fetched = fetch(&mut client, &topic, (offsets.start, max_bytes), isolation_level);
-                let count =
-                    if began.elapsed() < CONTINUING_TIME_MAX { usize::MAX } else { fetched.len().max(1) };
-                assert_eq!(fetched, Vec::from_iter(offsets.take(count)), "{sorting:?}");
+                assert_eq!(fetched, Vec::from_iter(offsets), "{sorting:?}");
             };
             expect(2..64, 6 << 20);
             expect(0..101, 16 << 20);
@@ -93,9 +83,7 @@ fn copies_end_where_the_memory_for_responses_ends() {
     let dir = tempfile::tempdir().unwrap();
     // A quarter of the budget is for responses.
     let (broker, topic) = filled(dir.path(), Sorting::Never, &["memory.budget=33554432"]);
-    let began = Instant::now();
     let offsets = fetch(&mut broker.client(), &topic, (0, 16 << 20), 0);
-    let least = if began.elapsed() < CONTINUING_TIME_MAX { 40 } else { 1 };
-    assert!((least..90).contains(&offsets.len()), "{}", offsets.len());
+    assert!((40..90).contains(&offsets.len()), "{}", offsets.len());
     assert_eq!(offsets, Vec::from_iter(0..offsets.len() as i64));
 }

@@ -6,7 +6,6 @@ use std::{sync::Arc, time::Duration, vec};
 use ottla_engine::read::{AbortedList, Isolation, list_aborted, look_up_all, read_committed, read_stored};
 use ottla_protocol::messages::fetch::FetchRequest;
 use ottla_storage::{Log, PartialRead, Read, ReadError, ReadRequest};
-use tokio::time::Instant;
 
 use super::{convert::Readable, gaps, memory, response::PartitionResult, slots::Slot};
 use crate::{
@@ -65,7 +64,7 @@ impl<'a> Reader<'a> {
     /// Reads the stale partitions, until the response is full.
     pub(super) async fn read(&self, slots: &mut [Slot<'_>]) {
         let context = self.context;
-        let began = Instant::now();
+        let began = context.broker().clock().monotonic();
         let quota = context.fetch_quota().unwrap_or(usize::MAX);
         let mut space = Space { bytes: self.max_bytes.min(quota), at_least_one: quota > 0, filled: 0 };
         let mut announcer = Announcer { reader: self, end: 0, lists: Vec::new().into_iter() };
@@ -100,7 +99,7 @@ impl<'a> Reader<'a> {
         role: &Role,
         space: Space,
         listed: Listed,
-        began: Instant,
+        began: Duration,
     ) -> PartitionResult {
         let empty = || PartitionResult::empty(log);
         match diverging(log, role.epoch(), &slot.wanted.from) {
@@ -136,7 +135,7 @@ impl<'a> Reader<'a> {
         let mut result = PartitionResult { aborted, ..PartitionResult::default() };
         let mut next = self.add(&mut result, log, read, request);
         while let Some(request) = next
-            && began.elapsed() < CONTINUING_TIME_MAX
+            && self.context.broker().clock().monotonic() < began + CONTINUING_TIME_MAX
             && !self.context.memory.are_responses_short()
         {
             let read = match result.aborted.clone() {
