@@ -11,13 +11,13 @@ use std::{
 };
 
 use ottla_engine::{AUDIT, Broker, LogLevels};
+use ottla_health::catalogue::LOG_LINES_DROPPED;
 use ottla_storage::conditions::Case;
 use tokio::time::timeout;
 use tracing::{Level, Metadata};
 use tracing_subscriber::{filter::filter_fn, fmt, layer::SubscriberExt, reload, util::SubscriberInitExt};
 
 use crate::{
-    causes::LOG_LINES_DROPPED,
     log_levels::Filter,
     log_variable::{PARTS, Parsed, parse},
     output::{Gap, PATIENCE, Priority, STDERR},

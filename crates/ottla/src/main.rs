@@ -12,7 +12,6 @@
 mod args;
 mod backup_server;
 mod bucket;
-mod causes;
 mod cluster;
 mod container;
 mod debug;

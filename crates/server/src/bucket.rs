@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_health::catalogue::{BACKUP_OFF, BACKUP_ON_SAME_DISK};
 use ottla_http::{HttpServer, StartDelay};
 use ottla_storage::{
     Disk, Objects, bucket_folder,
@@ -29,7 +30,6 @@ use tokio::task::spawn_blocking;
 
 use crate::{
     Error,
-    causes::{BACKUP_OFF, BACKUP_ON_SAME_DISK},
     config::{
         Config, ConfigError,
         bucket::{KEY_FILE, URL},

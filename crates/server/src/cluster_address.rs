@@ -7,6 +7,7 @@
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use ottla_engine::Broker;
+use ottla_health::catalogue::ADDRESS_UNREACHABLE;
 use ottla_storage::{
     Cluster, Endpoint, Node, PeerCall, PeerService,
     conditions::{Case, Conditions},
@@ -16,7 +17,7 @@ use tokio::{
     time::{Instant, sleep, timeout, timeout_at},
 };
 
-use crate::{causes::ADDRESS_UNREACHABLE, config::Config};
+use crate::config::Config;
 
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// How long a connection must stay open. A load balancer without a target may accept it, and then close it.

@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
+use ottla_health::catalogue::LISTENERS_DIFFER;
 use ottla_storage::{
     ClusterView, Node,
     conditions::{Case, Conditions},
 };
 use tokio::sync::watch;
-
-use crate::causes::LISTENERS_DIFFER;
 
 /// Compares them again whenever the cluster changes.
 pub(crate) async fn follow(id: i32, mut views: watch::Receiver<Arc<ClusterView>>, conditions: Conditions) {

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_engine::{metrics::ListenerCertificate, rules::NameRules, settings::BrokerSettings};
+use ottla_health::catalogue::{CERTIFICATE_NOT_RELOADED, CLIENT_AUTHORITY_EXPIRED};
 use ottla_kafka::{ListenerSecurity, SaslMechanism};
 use ottla_network::Tls;
 use ottla_outbound::{Expiry, UnixTime};
@@ -14,7 +15,6 @@ use tokio::{sync::Notify, task::spawn_blocking, time::timeout};
 
 pub use crate::certificates::known_certificates;
 use crate::{
-    causes::{CERTIFICATE_NOT_RELOADED, CLIENT_AUTHORITY_EXPIRED},
     certificates::{Certificates, Fault, Presented},
     config::{Config, ConfigError, Listener},
     tokens,

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_health::certificate::CERTIFICATE_NOT_RENEWED;
+use ottla_health::catalogue::CERTIFICATE_NOT_RENEWED;
 use ottla_outbound::{Pem, PemError, RENEWAL_DAYS, read_file, to_pem};
 use ottla_storage::{
     Clock, IMPLAUSIBLE_JUMP, TimeJudge,

@@ -1,7 +1,10 @@
 //! Treats a snapshot as a restore, and tells the operator how old restored data is.
 
 use ottla_engine::{Broker, LossyRestore, StartError, load_note, settings::Value, store_note};
-use ottla_health::consumers::WARNING_MS;
+use ottla_health::{
+    catalogue::{DATA_MOVED, DATA_RESTORED, NEWER_DATA_EXISTED},
+    consumers::WARNING_MS,
+};
 use ottla_storage::{Clock, Storage, conditions::Case};
 use ottla_storage_bucket::OpenError;
 use ottla_storage_local::STATE_FILE;
@@ -11,7 +14,6 @@ use ottla_storage_tools::{
 
 use crate::{
     Error,
-    causes::{DATA_MOVED, DATA_RESTORED, NEWER_DATA_EXISTED},
     config::{Config, bucket::FROM_SNAPSHOT},
 };
 

@@ -5,12 +5,12 @@ use std::{net::SocketAddr, path};
 use ottla_engine::{
     ADMIN, ADMIN_PASSWORD, Broker, StartError, rules::ANONYMOUS, settings::BrokerSettings, shell::quoted,
 };
+use ottla_health::catalogue::ANONYMOUS_ACCESS;
 use ottla_storage::{AccessMark, AclRow, IfMarked, SecurityStore, StateStoreError, conditions::Case};
 use ottla_text::home;
 
 use crate::{
     Error,
-    causes::ANONYMOUS_ACCESS,
     config::{Config, Place},
 };
 

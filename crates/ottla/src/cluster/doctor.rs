@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_cli::doctor::{Check, Fault, Flags, Status, command_of};
 use ottla_engine::settings::{BrokerSettings, configurations};
-use ottla_health::cluster::{BUCKET_FAILS, NO_STANDBY, READ_ONLY, RESTORED};
+use ottla_health::catalogue::{BUCKET_FAILS, DATABASE_LACKS_STANDBY, DATABASE_READ_ONLY, DATABASE_RESTORED};
 use ottla_storage::{
     BUCKET_TOKEN_KEY, ObjectError, Objects, SettingStore, StoreFacts, bucket_folder, conditions::AFTER_LOSS,
 };
@@ -227,7 +227,7 @@ pub(super) async fn check_database(
                     ""
                 };
                 check.find(
-                    &Fault::of(&RESTORED),
+                    &Fault::of(&DATABASE_RESTORED),
                     &name,
                     detail,
                     format!("ottla cluster check --records --cluster URL{bucket}"),
@@ -258,10 +258,20 @@ pub(super) async fn check_database(
 fn check_activity(check: &mut Check, name: &str, activity: ServerActivity, has_records: bool) {
     let ServerActivity { is_read_only, absent_standby, oldest_snapshot, connections } = activity;
     if is_read_only {
-        check.find(&Fault::of(&READ_ONLY), name, "default_transaction_read_only is on".into(), String::new());
+        check.find(
+            &Fault::of(&DATABASE_READ_ONLY),
+            name,
+            "default_transaction_read_only is on".into(),
+            String::new(),
+        );
     }
     if let Some(absent) = absent_standby {
-        check.find(&Fault::of(&NO_STANDBY), name, absent.to_string(), command_of(&NO_STANDBY));
+        check.find(
+            &Fault::of(&DATABASE_LACKS_STANDBY),
+            name,
+            absent.to_string(),
+            command_of(&DATABASE_LACKS_STANDBY),
+        );
     }
     if let Some(HeldSnapshot { holder, transactions, age }) = oldest_snapshot {
         let time = age.map(|age| format!("{} s and ", age.as_secs())).unwrap_or_default();

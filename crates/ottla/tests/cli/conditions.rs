@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_client::{Kafka, block_on};
+use ottla_health::catalogue::{BUCKET_NOT_SCRUBBED, TASK_FAILED};
 use ottla_protocol::messages::{api_versions::ApiVersionsRequest, init_producer_id::InitProducerIdRequest};
 use ottla_records::{BatchBuilder, ProducerEpoch, ProducerId, Sequence};
 use ottla_storage::{
@@ -27,21 +28,13 @@ static NEW: Cause = Cause {
     fix: "Look at it:",
     command: Command::client("ottla group describe"),
     ends_after: AFTER_REFUSAL,
+    ..TASK_FAILED
 };
 
 #[test]
 fn doctor_does_not_call_a_bucket_well_before_its_first_scrub() {
-    static NOT_SCRUBBED: Cause = Cause {
-        code: "bucket-not-scrubbed",
-        severity: Severity::Note,
-        what: "",
-        why: "",
-        fix: "",
-        command: None,
-        ends_after: None,
-    };
     let (broker, _clock, shell) = with_manual_clock();
-    broker.broker().conditions().set(&NOT_SCRUBBED, vec![Case::of_broker(&"it has not looked")]);
+    broker.broker().conditions().set(&BUCKET_NOT_SCRUBBED, vec![Case::of_broker(&"it has not looked")]);
     shell.check(
         "ottla doctor | tail -4",
         "skipped  bucket [..]\n[..]not checked: at broker 0, it has not looked[..]\n\nFound no fault. Could not complete 1 check.",

@@ -1,16 +1,15 @@
 //! Measures the conditions that the engine cannot: those of certificates and of the process.
 
-mod causes;
-
 use std::path::Path;
 
 use ottla_engine::metrics::{ListenerCertificate, Metrics};
-use ottla_health::certificate::{CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRES, judge};
+use ottla_health::{
+    catalogue::{CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRES, OPEN_FILES},
+    certificate::judge,
+};
 use ottla_http::{files_max, open_files};
 use ottla_outbound::{Expiry, UnixTime};
 use ottla_storage::conditions::{Case, Conditions};
-
-use self::causes::OPEN_FILES;
 
 pub(crate) fn measure(conditions: &Conditions, metrics: &Metrics) {
     certificates(conditions, metrics);

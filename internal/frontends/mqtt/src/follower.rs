@@ -14,14 +14,16 @@ use ottla_engine::{
     records::{Page, PageRequest},
 };
 use ottla_records::{LogId, Offset};
-use ottla_storage::{Log, ReadError, ReadRequest, conditions::Case};
+use ottla_storage::{
+    Log, ReadError, ReadRequest,
+    conditions::{Case, catalogue::UNROUTABLE_RECORDS},
+};
 use tokio::{
     task::yield_now,
     time::{Instant, error::Elapsed, sleep_until, timeout},
 };
 
 use crate::{
-    causes::UNROUTABLE_RECORDS,
     commit::Commit,
     hub::{Position, WorkSinceYield},
     memory::Use,

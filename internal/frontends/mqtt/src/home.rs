@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use ottla_engine::{Broker, load_note};
 use ottla_storage::{
-    NOTE_SETTING, SettingsOwner, StateStoreError, StoredSettings, conditions::Case, note_owner,
+    NOTE_SETTING, SettingsOwner, StateStoreError, StoredSettings,
+    conditions::{Case, catalogue::MQTT_DEVICES_MISSING},
+    note_owner,
 };
 use tokio::time::sleep;
-
-use crate::causes::DEVICES_MISSING;
 
 const NOTE: &str = "mqtt.home";
 /// Devices that know this broker's address have usually tried it after this time.
@@ -34,8 +34,8 @@ pub(crate) async fn await_devices(broker: &Broker, home: i32) {
     sleep(ARRIVAL_MAX).await;
     while received() == before {
         let detail = format!("it serves MQTT in place of broker {home}, whose address the devices know");
-        broker.conditions().set(&DEVICES_MISSING, vec![Case::of_broker(&detail)]);
+        broker.conditions().set(&MQTT_DEVICES_MISSING, vec![Case::of_broker(&detail)]);
         sleep(LOOK_INTERVAL).await;
     }
-    broker.conditions().set(&DEVICES_MISSING, Vec::new());
+    broker.conditions().set(&MQTT_DEVICES_MISSING, Vec::new());
 }

@@ -23,7 +23,6 @@
 //! | `journal` | saves hub and index in a compacted topic, and restores them |
 //! | `format`, `session_format` | the journal's records |
 //! | `operator`, `figures`, `events` | answers for operators, the topics below `$SYS/`, and records of connects |
-//! | `causes` | the conditions that only MQTT has |
 //! | `memory`, `limits` | the limits of memory, and those of the stored state |
 //!
 //! Architecture invariant: all of this runs on one network thread, so only the index has a lock. No task holds a borrow
@@ -31,7 +30,6 @@
 
 mod access;
 mod backlog;
-mod causes;
 mod commit;
 mod connection;
 mod downtime;

@@ -17,14 +17,13 @@ use ottla_engine::{Broker, MQTT_REFUSED_TOPIC, MQTT_STATE_TOPIC, Topic};
 use ottla_mqtt_protocol::Reason;
 use ottla_network::{Gate, Incoming, NetworkThread};
 use ottla_records::LogId;
-use ottla_storage::{Cluster, Shard};
+use ottla_storage::{Cluster, Shard, conditions::catalogue::MQTT_DEVICES_MISSING};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
 };
 
 use crate::{
-    causes::DEVICES_MISSING,
     home,
     run::{Calls, Stored},
     server::{ListenerSecurity, MqttConfig, Server},
@@ -277,7 +276,7 @@ struct Closing<'a>(&'a Standby);
 impl Drop for Closing<'_> {
     fn drop(&mut self) {
         self.0.gate.close();
-        self.0.broker().conditions().set(&DEVICES_MISSING, Vec::new());
+        self.0.broker().conditions().set(&MQTT_DEVICES_MISSING, Vec::new());
         let it = &self.0.broker().metrics().mqtt;
         for gauge in [&it.active, &it.sessions, &it.subscriptions, &it.retained, &it.memory_bytes] {
             gauge.set(0);

@@ -10,11 +10,9 @@ use std::{
 };
 
 use ottla_engine::{Broker, headroom};
-use ottla_storage::conditions::{Case, CommandKind};
+use ottla_storage::conditions::{Case, CommandKind, catalogue::REFUSED_CONNECTIONS};
 use parking_lot::Mutex;
 use tokio::{task::spawn_local, time::sleep};
-
-use crate::causes::REFUSED_CONNECTIONS;
 
 /// How many connections are always allowed. Otherwise nobody could raise `max.connections` again.
 const CONNECTIONS_MIN: usize = 10;

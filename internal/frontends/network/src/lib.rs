@@ -20,7 +20,6 @@
 //! Architecture invariant: this crate knows no protocol.
 
 mod accept;
-mod causes;
 mod configured_users;
 mod connection_limits;
 mod container_name;

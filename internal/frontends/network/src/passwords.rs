@@ -18,12 +18,11 @@ use ottla_engine::{
     ADMIN, AUDIT, Broker,
     rules::{ANONYMOUS, Credential, Mechanism},
 };
-use ottla_storage::conditions::Case;
+use ottla_storage::conditions::{Case, catalogue::FAILED_LOGINS};
 use parking_lot::Mutex;
 use tokio::{sync::Semaphore, task::spawn_blocking, time::sleep};
 
 use crate::{
-    causes::FAILED_LOGINS,
     configured_users::{ConfiguredUser, ConfiguredUsers, is_stored},
     probation::site,
     tls::CertificateUser,

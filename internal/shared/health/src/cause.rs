@@ -1,33 +1,122 @@
 //! Describes a kind of fault, and one occurrence of it.
 
-use std::{borrow::Cow, fmt::Display, time::Duration};
+use std::{
+    borrow::Cow,
+    fmt::{self, Display},
+    time::Duration,
+};
 
 /// The longest subject or detail in bytes. Clients choose parts of them.
 const TEXT_MAX: usize = 600;
 
-/// A kind of fault, with its advice. Each is a `static`: in this crate beside its rule, or else in the `causes.rs` nearest to the code that
-/// raises it.
-#[derive(Debug)]
+/// A kind of fault, with every fact about it. Each is a row of the [catalogue](crate::catalogue).
 pub struct Cause {
     /// A stable name for scripts and alert rules.
     pub code: &'static str,
     pub severity: Severity,
+    /// When the broker raises it, and how long it lasts. This is Markdown for the manual's list.
+    pub meaning: &'static str,
     /// The fault, as a sentence.
     pub what: &'static str,
     /// Why it matters.
     pub why: &'static str,
     /// How to fix it. If there is a command, this introduces it.
     pub fix: &'static str,
+    /// Whether a broker that has restarted finds the fault again by itself, so that its alert can end as resolved.
+    /// It is false if the broker notices the fault only when the same work fails again.
+    pub found_after_start: bool,
     /// It must not delete records or groups, because operators paste it without reading. `fix` may name a command that does.
     pub command: Option<Command>,
     /// A case also ends when it was not raised for this long. This suits work that nobody may try again.
     pub ends_after: Option<Duration>,
+    /// Whether a case can end while its fault remains, for another reason than `ends_after`.
+    pub may_end_unfixed: bool,
+    /// The conditions that can take over from a case with the same subject. They decide how its alert ends.
+    pub continues_as: &'static [Successor],
+    /// Whether it is a successor of cases with other subjects too. A broker has one disk, for example, whatever a case calls it.
+    pub continues_any_subject: bool,
+    /// The stages of one fault share one alert.
+    pub stage: Option<Stage>,
+    pub explains_lag: ExplainsLag,
+    /// The kind of its findings in the console and over HTTP, if that differs from its code.
+    pub console_kind: Option<&'static str>,
+    /// Whether its findings in the console belong to no single broker.
+    pub is_cluster_wide: bool,
+    /// The check under which doctor lists it. `None` stands for the check `conditions`.
+    pub doctor_check: Option<DoctorCheck>,
+    /// Whether doctor finds the fault itself too, and knows more about it. Its finding then replaces the broker's.
+    pub judged_by_doctor: bool,
+}
+
+/// A condition that takes over from a case.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Successor {
+    /// The fault goes on as this note. Its alert stays open, without reminders.
+    AsNote(&'static Cause),
+    /// The alert of this condition tells the rest, so the first alert ends without a message.
+    ReplacedBy(&'static Cause),
+    /// This note shows that the fault is gone.
+    RepairedBy(&'static Cause),
+}
+
+/// The place of a condition among the stages of one fault.
+#[derive(Clone, Copy, Debug)]
+pub struct Stage {
+    /// The stage with rank 0, which identifies the fault.
+    pub worst: &'static Cause,
+    /// The alert shows the present stage with the lowest rank.
+    pub rank: u8,
+}
+
+/// Whether a group's case of a condition makes a [finding about its lag](crate::lag::judge) needless.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum ExplainsLag {
+    Never,
+    /// Only for a stopped group, of which the condition already warns. A limit that the user has chosen wins.
+    IfStopped,
+    /// A limit that the user has chosen wins.
+    UnlessUserLimit,
+    /// The condition tells why a queue waits, and more workers would not help.
+    Always,
+}
+
+/// A check of `ottla doctor` that lists conditions.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum DoctorCheck {
+    Backup,
+    Certificate,
+    Disks,
+    Groups,
+    Producers,
+    Queues,
+}
+
+impl PartialEq for Cause {
+    fn eq(&self, other: &Self) -> bool {
+        self.code == other.code
+    }
+}
+
+/// Causes refer to each other in circles, so a derived implementation would not end.
+impl fmt::Debug for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.code)
+    }
+}
+
+impl Successor {
+    pub fn cause(self) -> &'static Cause {
+        let (Self::AsNote(cause) | Self::ReplacedBy(cause) | Self::RepairedBy(cause)) = self;
+        cause
+    }
 }
 
 /// The usual [`Cause::ends_after`] for refused requests.
 pub const AFTER_REFUSAL: Option<Duration> = Some(Duration::from_secs(600));
 /// The usual [`Cause::ends_after`] for data that was given up. A daily check still sees it.
 pub const AFTER_LOSS: Option<Duration> = Some(Duration::from_secs(25 * 3600));
+/// Failures of an operation belong together if the pauses between them are shorter than this. Some work is tried only once a minute.
+pub const FAILURE_PAUSE_MAX: Duration = Duration::from_secs(90);
 /// The command of each cause that a larger budget fixes. The broker's table of conditions fills in a size that fits the host.
 pub const LARGER_BUDGET: Option<Command> = Command::local("ottla serve --memory SIZE");
 

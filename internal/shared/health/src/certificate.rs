@@ -1,38 +1,9 @@
 //! The certificates of listeners.
 
-use crate::{Cause, Severity};
+use crate::Cause;
+pub use crate::catalogue::{CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRES, CERTIFICATE_NOT_RENEWED};
 
 const WARNING_SECONDS: i64 = 30 * 24 * 3600;
-const REPLACE: &str = "Replace the file of ssl.keystore.location. Ottla needs no restart.";
-
-pub static CERTIFICATE_EXPIRES: Cause = Cause {
-    code: "certificate-expires",
-    severity: Severity::Warning,
-    what: "A certificate expires soon.",
-    why: "Clients will then refuse to connect to this listener.",
-    fix: REPLACE,
-    command: None,
-    ends_after: None,
-};
-pub static CERTIFICATE_EXPIRED: Cause = Cause {
-    code: "certificate-expired",
-    severity: Severity::Problem,
-    what: "A certificate has expired.",
-    why: "Clients refuse to connect to this listener.",
-    fix: REPLACE,
-    command: None,
-    ends_after: None,
-};
-pub static CERTIFICATE_NOT_RENEWED: Cause = Cause {
-    code: "certificate-not-renewed",
-    severity: Severity::Warning,
-    what: "The broker cannot renew its certificate.",
-    why: "Clients refuse a certificate that has expired or lacks the broker's name.",
-    fix: "Correct the fault that the broker names. Its log has it after \"cannot renew\". The broker needs ca.crt, ca.key and \
-          a valid names.txt beside broker.pem, and must be able to write there. It tries again every minute.",
-    command: None,
-    ends_after: None,
-};
 
 /// Judges a certificate by the end of its validity. Both times are in seconds since 1970.
 pub fn judge(expiry: i64, now: i64) -> Option<&'static Cause> {

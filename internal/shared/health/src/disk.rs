@@ -1,17 +1,7 @@
 //! The free space of a disk. The storage has its own cause for a disk that refuses writes.
 
-use crate::{Case, Cause, Command, CommandKind, Named, Severity};
-
-pub static DISK_ALMOST_FULL: Cause = Cause {
-    code: "disk-almost-full",
-    severity: Severity::Warning,
-    what: "The disk is almost full.",
-    why: "The broker refuses records once the disk has no room.",
-    fix: "Enlarge the disk or remove other files. If a topic fills it, lower its retention.bytes, which deletes its oldest \
-          records. For a tiered topic, lower local.retention.bytes. This shows the sizes:",
-    command: Command::on_data_dir("df -h"),
-    ends_after: None,
-};
+pub use crate::catalogue::DISK_ALMOST_FULL;
+use crate::{Case, CommandKind, Named};
 
 /// Whether too few of a disk's bytes or inodes are free.
 pub fn is_short(free: u64, total: u64) -> bool {

@@ -1,21 +1,21 @@
-//! The rules of health. Each is a pure function of observations, which the broker and `ottla doctor` make in their own ways.
+//! The catalogue of conditions, and the rules of health. Each rule is a pure function of observations, which the broker and `ottla doctor` make in their own ways.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `cause` | describes a kind of fault, and one occurrence of it |
+//! | [`catalogue`] | every condition, with all facts about it |
 //! | `importance` | which cases stay when a list is full |
 //! | [`consumers`] | judges groups and queues by their history |
-//! | [`certificate`], [`disk`], [`queues`], [`transaction`] | the rule of each subject, and its causes |
-//! | [`cluster`] | the faults of a cluster's database and bucket |
+//! | [`certificate`], [`disk`], [`queues`], [`transaction`] | the rule of each subject |
 //! | [`gaps`] | the offsets that restores have skipped |
 //! | [`lag`] | counts the lag of a group, and judges the group by a single look at it |
 //! | [`reset`] | plans new offsets for a group or a queue |
 //! | [`deletion`] | the plan of a change that deletes records, and its confirmation |
 //! | [`retention`] | tells which records new settings of a topic delete, and when |
 
+pub mod catalogue;
 mod cause;
 pub mod certificate;
-pub mod cluster;
 pub mod consumers;
 pub mod deletion;
 pub mod disk;
@@ -28,7 +28,7 @@ pub mod retention;
 pub mod transaction;
 
 pub use cause::{
-    AFTER_LOSS, AFTER_REFUSAL, Case, CaseSize, Cause, Command, CommandKind, LARGER_BUDGET, Named, Severity,
-    shortened,
+    AFTER_LOSS, AFTER_REFUSAL, Case, CaseSize, Cause, Command, CommandKind, DoctorCheck, ExplainsLag,
+    FAILURE_PAUSE_MAX, LARGER_BUDGET, Named, Severity, Stage, Successor, shortened,
 };
 pub use importance::{Weight, by_importance};

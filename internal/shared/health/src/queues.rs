@@ -4,7 +4,10 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use thiserror::Error;
 
-use crate::{Cause, Command, LARGER_BUDGET, Severity};
+pub use crate::catalogue::{
+    DEAD_LETTERS_BLOCKED, QUEUE_FAILING, QUEUE_MEMORY, QUEUE_OVERSIZED, QUEUE_PAUSED, QUEUE_SPACE,
+    QUEUE_STALLED, SCHEDULE_BLOCKED,
+};
 
 const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
 
@@ -21,84 +24,6 @@ pub fn marked_queue(group: &str) -> Option<&str> {
 /// Why an operator cannot delete or reset a group with the marks of an existing queue.
 pub const MARKS_IN_USE: &str = "the group is internal: it notes which dead letters of a queue were retried or discarded, \
     so it cannot be changed while that queue exists";
-
-pub static QUEUE_MEMORY: Cause = Cause {
-    code: "queue-memory",
-    severity: Severity::Warning,
-    what: "Queues have used up most of their memory.",
-    why: "At the limit, further partitions deliver nothing until others have finished their backlog.",
-    fix: "Restart the broker with a larger budget:",
-    command: LARGER_BUDGET,
-    ends_after: None,
-};
-pub static QUEUE_SPACE: Cause = Cause {
-    code: "queue-space",
-    severity: Severity::Warning,
-    what: "Scheduled records and dead letters have almost used up their space.",
-    why: "At the limit, topics with a schedule refuse records, and a share group stalls if its dead letters \
-          cannot reach their topic.",
-    fix: "Raise the limit:",
-    command: None,
-    ends_after: None,
-};
-pub static QUEUE_STALLED: Cause = Cause {
-    code: "queue-stalled",
-    severity: Severity::Problem,
-    what: "A share group gets no new records.",
-    why: "Too many records have failed, and wait for their next attempt. The broker holds the backlog back, \
-          so that an outage cannot use up its deliveries.",
-    fix: "Fix the workers. The broker keeps trying, and resumes by itself. If so many failures are \
-          normal, shorten the wait; 0 ends any pause:",
-    command: None,
-    ends_after: None,
-};
-pub static QUEUE_FAILING: Cause = Cause {
-    code: "queue-failing",
-    severity: Severity::Warning,
-    what: "All recent jobs of a share group have failed.",
-    why: "Its workers are broken, or a service that they need is down. More workers would only fail more jobs.",
-    fix: "Read the workers' logs. A queue from `ottla queue create` pauses its retries until jobs succeed. \
-          This shows the outcomes:",
-    command: Command::client("ottla queue describe"),
-    ends_after: None,
-};
-pub static QUEUE_PAUSED: Cause = Cause {
-    code: "queue-paused",
-    severity: Severity::Note,
-    what: "Somebody has paused a queue.",
-    why: "Its workers get no jobs.",
-    fix: "To resume it:",
-    command: Command::client("ottla queue resume"),
-    ends_after: None,
-};
-pub static QUEUE_OVERSIZED: Cause = Cause {
-    code: "queue-oversized",
-    severity: Severity::Problem,
-    what: "Scheduled records or dead letters are too large to reach their topic.",
-    why: "Nobody gets them. The broker keeps them.",
-    fix: "Raise socket.request.max.bytes if you have lowered it, and restart the broker with a larger \
-          budget:",
-    command: LARGER_BUDGET,
-    ends_after: None,
-};
-pub static DEAD_LETTERS_BLOCKED: Cause = Cause {
-    code: "dead-letters-blocked",
-    severity: Severity::Problem,
-    what: "Dead letters cannot reach their topic.",
-    why: "Apache Kafka drops them. Ottla keeps them until the topic takes them, in space that all queues share.",
-    fix: "Give the group a topic that takes dead letters, as a user with the permissions for it:",
-    command: None,
-    ends_after: None,
-};
-pub static SCHEDULE_BLOCKED: Cause = Cause {
-    code: "schedule-blocked",
-    severity: Severity::Problem,
-    what: "Scheduled records cannot reach their target.",
-    why: "Nobody gets them when they are due. They wait in space that all queues share.",
-    fix: "Give the topic a target that takes records, as a user with the permissions for it:",
-    command: None,
-    ends_after: None,
-};
 
 /// The observations that decide the state of a queue. `None` means unknown.
 pub struct QueueLook {

@@ -6,10 +6,10 @@ use std::{
     time::Duration,
 };
 
-use ottla_health::disk::is_short;
+use ottla_health::{catalogue::BACKUP_ALMOST_FULL, disk::is_short};
 use ottla_storage::{
     Disk, bucket_folder,
-    conditions::{Case, Cause, Conditions, Severity},
+    conditions::{Case, Conditions},
 };
 use tokio::{
     task::spawn_blocking,
@@ -17,16 +17,6 @@ use tokio::{
 };
 
 use crate::{bucket::Bucket, claims::shares_file_system};
-
-static ALMOST_FULL: Cause = Cause {
-    code: "backup-almost-full",
-    severity: Severity::Warning,
-    what: "The disk of the backup's folder is almost full.",
-    why: "The backup stops once that disk has no room.",
-    fix: "Enlarge that disk, or remove other files from it. Or lower bucket.history.ms, which deletes the oldest restore points.",
-    command: None,
-    ends_after: None,
-};
 
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_mins(1);
@@ -47,18 +37,20 @@ pub(crate) fn watch(
     let table = conditions.clone();
     let measure = Arc::new(move || match disk.space(&folder) {
         // The data directory has its own conditions.
-        Ok(_) if shares_file_system(&data, &url) => table.set(&ALMOST_FULL, Vec::new()),
-        Ok(bytes) => table.set(&ALMOST_FULL, Vec::from_iter(judge(&folder, bytes, disk.inodes(&folder)))),
-        Err(error) => {
-            table.set_unknown(&ALMOST_FULL, &format_args!("cannot read the free space of {url}: {error}"))
+        Ok(_) if shares_file_system(&data, &url) => table.set(&BACKUP_ALMOST_FULL, Vec::new()),
+        Ok(bytes) => {
+            table.set(&BACKUP_ALMOST_FULL, Vec::from_iter(judge(&folder, bytes, disk.inodes(&folder))))
         }
+        Err(error) => table
+            .set_unknown(&BACKUP_ALMOST_FULL, &format_args!("cannot read the free space of {url}: {error}")),
     });
     bucket.run_until_cancelled(Box::pin(async move {
         loop {
             let measure = measure.clone();
             let mut measuring = spawn_blocking(move || measure());
             if timeout(PATIENCE, &mut measuring).await.is_err() {
-                conditions.set_unknown(&ALMOST_FULL, &"the disk of the backup's folder does not answer");
+                conditions
+                    .set_unknown(&BACKUP_ALMOST_FULL, &"the disk of the backup's folder does not answer");
                 let _ = measuring.await;
             }
             sleep(interval.clamp(INTERVAL_MIN, INTERVAL_MAX)).await;
@@ -85,7 +77,7 @@ mod tests {
     fn the_last_tenth_of_the_bytes_or_inodes_raises_the_warning() {
         let detail =
             |free_mib: u64, inodes| Some(judge(Path::new("/b"), (free_mib << 20, 100 << 20), inodes)?.detail);
-        assert_eq!(ALMOST_FULL.code, "backup-almost-full");
+        assert_eq!(BACKUP_ALMOST_FULL.code, "backup-almost-full");
         assert_eq!([detail(10, None), detail(10, Some((10, 100)))], [None, None]);
         assert_eq!(detail(9, None).unwrap(), "9 of 100 MiB are free");
         assert_eq!(detail(50, Some((9, 100))).unwrap(), "9 of 100 inodes are free");

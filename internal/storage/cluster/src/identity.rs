@@ -8,13 +8,11 @@
 //!
 //! Invariant: a stored identity changes only with the operator's code, or while the cluster gets its bucket.
 
+use ottla_health::catalogue::TAKEOVER_UNCONFIRMED;
 use ottla_records::crc::crc32c_append;
 use ottla_storage::conditions::{Case, Conditions};
 
-use crate::{
-    conditions::causes::TAKEOVER_UNCONFIRMED,
-    meta::{Fact, Lost, Meta},
-};
+use crate::meta::{Fact, Lost, Meta};
 
 /// A part of an identity that the server does not tell.
 pub(crate) const REFUSED_PART: &str = "?";

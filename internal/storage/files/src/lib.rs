@@ -2,7 +2,6 @@
 //!
 //! The broker and `ottla storage` both use this code, so they agree on what is intact. It has no thread of its own, and knows no running store.
 
-pub mod causes;
 pub mod checkpoint;
 pub mod data_dir;
 pub mod disk;

@@ -1,7 +1,6 @@
 //! Fits the broker into the memory that the host allows: the default budget, the spare memory beside the budget, the advice
 //! about a larger one, and the measurements for [`Headroom`](ottla_budget::Headroom).
 
-mod causes;
 mod file_cost;
 mod linux;
 #[cfg(test)]
@@ -11,10 +10,10 @@ use std::{fmt, fs, path::Path, sync::LazyLock};
 
 use ottla_budget::{BUDGET_BYTES_MIN, Host, HostUsage, PROGRAM_BYTES};
 use ottla_engine::{Broker, headroom, settings::BrokerSettings};
+use ottla_health::catalogue::{BUDGET_TOO_LARGE, MEMORY_PRESSURE};
 use ottla_storage::conditions::{BudgetAdvice, Case, Conditions, advise_budget};
 use rustix::process::{Resource, getrlimit};
 
-use self::causes::{BUDGET_TOO_LARGE, MEMORY_PRESSURE};
 pub(super) use self::file_cost::{COST_PER_BYTE, file_cost};
 use super::Config;
 

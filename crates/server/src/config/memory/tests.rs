@@ -1,6 +1,7 @@
 use std::{sync::Arc, time::Duration};
 
-use ottla_storage::{ManualClock, conditions::causes::MEMORY_WAITS};
+use ottla_health::catalogue::MEMORY_WAITS;
+use ottla_storage::ManualClock;
 
 use super::{MemoryLimit::*, *};
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-/// A failure lasts if it occurs so many times, with at least [`PAUSE_MIN`] and less than [`PAUSE_MAX`] between them.
+use ottla_health::FAILURE_PAUSE_MAX;
+
+/// A failure lasts if it occurs so many times, with at least [`PAUSE_MIN`] and less than [`FAILURE_PAUSE_MAX`] between them.
 const FAILURES_MIN: u8 = 3;
 const PAUSE_MIN: Duration = Duration::from_secs(5);
-/// Some work is tried only once a minute.
-pub(super) const PAUSE_MAX: Duration = Duration::from_secs(90);
 
 #[derive(Default)]
 pub(crate) struct Streak {
@@ -18,7 +18,7 @@ impl Streak {
     /// Adds a failure, and returns whether it lasts.
     pub(crate) fn add(&mut self, now: Duration) -> bool {
         let pause = now.saturating_sub(self.counted_at);
-        if self.failures == 0 || pause >= PAUSE_MAX {
+        if self.failures == 0 || pause >= FAILURE_PAUSE_MAX {
             *self = Self { failures: 1, counted_at: now };
         } else if pause >= PAUSE_MIN {
             *self = Self { failures: self.failures.saturating_add(1), counted_at: now };

@@ -8,13 +8,10 @@ use std::{
     time::Duration,
 };
 
-use ottla_health::{Case, Named, consumers::WARNING_MS, shortened};
+use ottla_health::{Case, Named, catalogue::BACKLOG_FILLS_DISK, consumers::WARNING_MS, shortened};
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{
-    GroupKind, GroupListing, StateStoreError,
-    conditions::{Cause, Command, Conditions, Severity},
-    deletion_notes,
-    gaps::records_in,
+    GroupKind, GroupListing, StateStoreError, conditions::Conditions, deletion_notes, gaps::records_in,
     reader_position,
 };
 
@@ -29,18 +26,6 @@ use crate::{
 };
 
 const LIVE_TIME: Duration = Duration::from_millis(WARNING_MS as u64);
-
-static BACKLOG_FILLS_DISK: Cause = Cause {
-    code: "backlog-fills-disk",
-    severity: Severity::Problem,
-    what: "A topic takes no records, because its unread records have filled the disk up to log.retention.disk.percent.",
-    why: "The limit deletes no record that a queue or a live group waits for. The topic's producers get errors until the \
-          group has read more. Other topics still take records.",
-    fix: "Start the group's consumers, or add some. If nobody needs the records, delete the group or reset its offsets. \
-          In a dead-letter topic, retry or discard the letters. You can also enlarge the disk. This shows the lag:",
-    command: Command::client("ottla group describe"),
-    ends_after: None,
-};
 
 /// For each log with readers: the first offset that one of them waits for, and that reader.
 #[derive(Default)]

@@ -9,13 +9,15 @@ use std::{
 use ottla_budget::RAISE_BUDGET;
 use ottla_engine::{Refused, RefusedFor, metrics::ClientNames, without_record};
 use ottla_mqtt_protocol::{Ack, Publish, QoS, Reason, Version, encode, names};
-use ottla_storage::conditions::{Case, CommandKind, Named};
+use ottla_storage::conditions::{
+    Case, CommandKind, Named,
+    catalogue::{REFUSED_MESSAGES, STUCK_DEVICE},
+};
 
 use tokio::{sync::oneshot, time::timeout};
 
 use super::{ALIASES_MAX, Client, Flow, connect::until_saved, output::Output};
 use crate::{
-    causes::{REFUSED_MESSAGES, STUCK_DEVICE},
     commit::Commit,
     figures::SYS,
     hub::Ending,

@@ -5,11 +5,9 @@
 //! | `wait` | whether a group is stuck in a partition, or falls behind |
 //! | `habit` | the pauses that are usual for a group |
 //! | `risk` | whether its unread records will soon be gone |
-//! | `causes` | the wording and the advice |
 //!
 //! All times are milliseconds.
 
-mod causes;
 mod habit;
 mod risk;
 mod wait;
@@ -17,13 +15,13 @@ mod wait;
 pub use ottla_text::amounts::time_span;
 
 pub use self::{
-    causes::{
-        EARLIER_LOSSES, GROUP_FALLS_BEHIND, GROUP_STOPPED, GROUP_STUCK, LAG_EXPLAINED, OFFSETS_EXPIRED,
-        RECORDS_AT_RISK, RECORDS_LOST, TOPIC_DELETED, TOPIC_RESTORED,
-    },
     habit::Habit,
     risk::{Backlog, Limits, Risk},
     wait::{Look, Verdict, Wait},
+};
+pub use crate::catalogue::{
+    EARLIER_LOSSES, GROUP_FALLS_BEHIND, GROUP_STOPPED, GROUP_STUCK, LAG_EXPLAINED, OFFSETS_EXPIRED,
+    RECORDS_AT_RISK, RECORDS_LOST, TOPIC_DELETED, TOPIC_RESTORED,
 };
 
 const MINUTE: i64 = 60_000;

@@ -16,6 +16,7 @@ use std::{
 
 pub use ottla_health::{
     AFTER_LOSS, AFTER_REFUSAL, Case, CaseSize, Cause, Command, CommandKind, LARGER_BUDGET, Named, Severity,
+    catalogue,
 };
 
 use self::row::Row;
@@ -24,6 +25,9 @@ pub use self::{
     row::{Condition, Fingerprint, OpenCase, fingerprint},
 };
 use crate::Clock;
+
+/// The detail of [`catalogue::TOO_MANY_PRODUCERS`].
+pub const FORGOTTEN_PRODUCERS: &str = "the broker forgot the idempotent producers that were silent longest";
 
 /// A handle to a table. Every call takes a lock, so the path of a record clears a case only if it has raised one.
 #[derive(Clone)]

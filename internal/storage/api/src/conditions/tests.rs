@@ -14,6 +14,7 @@ static LASTING: Cause = Cause {
     fix: "Look at the disk:",
     command: Command::on_data_dir("df"),
     ends_after: None,
+    ..catalogue::TASK_FAILED
 };
 static PASSING: Cause = Cause {
     code: "passing",
@@ -23,6 +24,7 @@ static PASSING: Cause = Cause {
     fix: "Send others.",
     command: None,
     ends_after: AFTER_REFUSAL,
+    ..catalogue::TASK_FAILED
 };
 
 fn table() -> (Arc<ManualClock>, Conditions) {

@@ -2,7 +2,7 @@
 //!
 //! A storage owns the judge, and stores its state. `docs/internals/time.md` explains the rules.
 
-mod causes;
+mod conditions;
 mod format;
 #[cfg(test)]
 mod tests;
@@ -160,7 +160,7 @@ impl TimeJudge {
         self.wants_evidence.store(timeline.wants_evidence(), Ordering::Relaxed);
         let doubts = timeline.doubts();
         if doubts != *reported {
-            causes::report(&self.conditions, &doubts);
+            conditions::report(&self.conditions, &doubts);
             *reported = doubts;
         }
     }

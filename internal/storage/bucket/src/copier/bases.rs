@@ -3,12 +3,12 @@
 
 use std::{mem, path::PathBuf, time::Duration};
 
+use ottla_health::catalogue::{BACKUP_GAVE_UP_RECORDS, BACKUP_HAS_DELETED_RECORDS, BACKUP_LACKS_RECORDS};
 use ottla_records::TimestampMs;
 use ottla_storage::{conditions::Case, erasure::ERASURE_DELAY};
 use ottla_storage_local::Environment;
 
 use super::{
-    causes::{GAVE_UP_RECORDS, HAS_DELETED, LACKS_RECORDS},
     history::History,
     shared::{CopierState, CopyError, Handover, Shared, WholeState},
     survey::Survey,
@@ -113,7 +113,7 @@ fn erase_deleted(shared: &Shared) {
     if let Err(reason) = outcome
         && !shared.bucket.is_cancelled()
     {
-        shared.conditions.raise(&HAS_DELETED, Case::of_broker(&reason));
+        shared.conditions.raise(&BACKUP_HAS_DELETED_RECORDS, Case::of_broker(&reason));
     }
 }
 
@@ -232,15 +232,15 @@ impl BaseMaker<'_> {
         if let Some(what) = pieces.take_given_up() {
             let before = show_time(TimestampMs(base.cut.time.0 - 1));
             let detail = format!("{what}; the last restore point before the loss is `--at {before}`");
-            conditions.raise(&GAVE_UP_RECORDS, Case::new(&base.cut.id.to_string(), &detail));
+            conditions.raise(&BACKUP_GAVE_UP_RECORDS, Case::new(&base.cut.id.to_string(), &detail));
         }
         self.history.add(base);
         pieces.confirmed(number)?;
         let damaged = Vec::from_iter(pieces.damaged_files()?.iter().map(ToString::to_string));
         if damaged.is_empty() {
-            conditions.clear(&LACKS_RECORDS, "files");
+            conditions.clear(&BACKUP_LACKS_RECORDS, "files");
         } else {
-            conditions.raise(&LACKS_RECORDS, Case::new("files", &damaged.join(", ")));
+            conditions.raise(&BACKUP_LACKS_RECORDS, Case::new("files", &damaged.join(", ")));
         }
         Ok(())
     }

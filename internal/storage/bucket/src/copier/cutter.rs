@@ -6,6 +6,7 @@
 use std::{mem, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use ottla_health::catalogue::{BACKUP_LACKS_RECORDS, BACKUP_OBJECTS_MISSING};
 use ottla_records::Offset;
 use ottla_storage::{BucketCall, conditions::Case};
 use ottla_storage_local::{
@@ -13,10 +14,7 @@ use ottla_storage_local::{
     capture::{CaptureError, Captured, Moment, Since, Sink},
 };
 
-use super::{
-    causes::{LACKS_RECORDS, OBJECTS_MISSING},
-    shared::{ChainSize, CopierState, CopyError, Handover, Shared, WholeState},
-};
+use super::shared::{ChainSize, CopierState, CopyError, Handover, Shared, WholeState};
 use crate::{
     bucket::BucketError,
     claims::{self, CLONE_WAIT, Claim, ClaimError, CopiedLogs},
@@ -179,7 +177,7 @@ impl Cutter<'_> {
         }
         if claim.take_expiry() {
             let case = Case::new("claim", &"the broker's claim was missing, and it has created it again");
-            self.shared.conditions.raise(&OBJECTS_MISSING, case);
+            self.shared.conditions.raise(&BACKUP_OBJECTS_MISSING, case);
             self.shared.state.lock().is_survey_wanted = true;
         }
         outcome
@@ -389,8 +387,8 @@ impl Cutter<'_> {
         shared.set_complete_at(moment.at);
         shared.capture.confirm(moment);
         match hole {
-            Some(hole) => shared.conditions.raise(&LACKS_RECORDS, Case::new(RECENT_RECORDS, &hole)),
-            None if base.is_some() => shared.conditions.clear(&LACKS_RECORDS, RECENT_RECORDS),
+            Some(hole) => shared.conditions.raise(&BACKUP_LACKS_RECORDS, Case::new(RECENT_RECORDS, &hole)),
+            None if base.is_some() => shared.conditions.clear(&BACKUP_LACKS_RECORDS, RECENT_RECORDS),
             None => {}
         }
         if cut.id.number == 1 {

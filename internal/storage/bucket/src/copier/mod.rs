@@ -12,7 +12,6 @@
 
 mod backlog;
 mod bases;
-mod causes;
 mod cutter;
 mod history;
 mod shared;
@@ -28,18 +27,13 @@ use std::{
     time::Duration,
 };
 
-use ottla_storage::{
-    BackupStatus, Clock,
-    conditions::{Case, causes::NOT_RENEWED},
-};
+use ottla_health::catalogue::{BACKUP_BEHIND, BUCKET_CREDENTIALS_NOT_RENEWED, LEASE_EXPIRED};
+use ottla_storage::{BackupStatus, Clock, conditions::Case};
 use ottla_storage_local::{AttachedBackup, Environment, LocalStorage, bucket::RemoteFiles};
 use parking_lot::{Condvar, Mutex};
 
+use self::shared::{CopierState, Requests, Shared};
 pub use self::shared::{CopyOptions, KeyFile};
-use self::{
-    causes::{BEHIND, LEASE_EXPIRED},
-    shared::{CopierState, Requests, Shared},
-};
 use crate::{bucket::Bucket, claims::Claim, cuts::CutId, failover::Lease, pieces::Pieces};
 
 /// A condition begins when the copy is older than the interval plus this.
@@ -195,11 +189,11 @@ impl AttachedBackup for Attachment {
                 if last.is_some() { "it was last complete" } else { "it has not caught up since the start" };
             Case::of_broker(&format_args!("{what} {} s ago", age.as_secs()))
         });
-        shared.conditions.set(&BEHIND, Vec::from_iter(behind));
+        shared.conditions.set(&BACKUP_BEHIND, Vec::from_iter(behind));
         let expiry = self.copier.lease.lock().as_ref().and_then(|lease| lease.term.why_ended());
         shared.conditions.set(&LEASE_EXPIRED, Vec::from_iter(expiry.map(|why| Case::of_broker(&why))));
         let renewal = self.bucket.renewal_failure().map(|why| Case::of_broker(&why));
-        shared.conditions.set(&NOT_RENEWED, Vec::from_iter(renewal));
+        shared.conditions.set(&BUCKET_CREDENTIALS_NOT_RENEWED, Vec::from_iter(renewal));
     }
 
     fn set_history(&self, history: Duration) {

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_health::catalogue::BACKUP_FAILS;
 use ottla_records::TimestampMs;
 use ottla_storage::{
     Clock, FaultHandler, TimeJudge,
@@ -18,7 +19,6 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 use thiserror::Error;
 use tokio::sync::watch;
 
-use super::causes::FAILS;
 use crate::{
     bucket::{Bucket, BucketError},
     claims::{Claim, ClaimError},
@@ -266,9 +266,9 @@ impl Shared {
     /// Shows the outcome of one kind of work as a condition.
     pub(super) fn report(&self, work: &str, failure: Option<&impl Display>) {
         match failure {
-            None => self.conditions.clear(&FAILS, work),
+            None => self.conditions.clear(&BACKUP_FAILS, work),
             Some(_) if self.bucket.is_cancelled() => {}
-            Some(failure) => self.conditions.raise(&FAILS, Case::new(work, failure)),
+            Some(failure) => self.conditions.raise(&BACKUP_FAILS, Case::new(work, failure)),
         }
     }
 

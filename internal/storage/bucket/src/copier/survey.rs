@@ -5,13 +5,11 @@
 
 use std::{mem, time::Duration};
 
+use ottla_health::catalogue::BACKUP_OBJECTS_MISSING;
 use ottla_storage::{Clock, conditions::Case};
 use ottla_storage_local::catalog::{ObjectId, base_number};
 
-use super::{
-    causes::OBJECTS_MISSING,
-    shared::{CopyError, Handover, Shared},
-};
+use super::shared::{CopyError, Handover, Shared};
 use crate::{
     claims::Claim,
     cuts::{Chain, ChainError, CutId, Target},
@@ -131,7 +129,7 @@ impl<'a> Survey<'a> {
                 if file.is_remote {
                     self.has_found_loss = true;
                     let detail = format!("{} had the only copy of a part of {}", object.key(), file.name);
-                    conditions.raise(&OBJECTS_MISSING, Case::new("lost", &detail));
+                    conditions.raise(&BACKUP_OBJECTS_MISSING, Case::new("lost", &detail));
                 } else {
                     self.copy_again(&object.key());
                     pieces.discard_copy(own, &file)?;
@@ -151,6 +149,6 @@ impl<'a> Survey<'a> {
     fn copy_again(&self, missing: &str) {
         self.shared.state.lock().lacks_objects = true;
         let detail = format!("{missing} was missing");
-        self.shared.conditions.raise(&OBJECTS_MISSING, Case::new("still on the disk", &detail));
+        self.shared.conditions.raise(&BACKUP_OBJECTS_MISSING, Case::new("still on the disk", &detail));
     }
 }

@@ -18,10 +18,11 @@ use std::{
 
 use bytes::Bytes;
 use ottla_budget::{Budget, LONG_WAIT, Reservation, report_long_wait};
+use ottla_health::catalogue::MEMORY_WAITS;
 use ottla_records::crc::crc32c_append;
 use ottla_storage::{
     BucketCall, BucketCalls, Counter,
-    conditions::{Case, CommandKind, Conditions, causes::MEMORY_WAITS},
+    conditions::{Case, CommandKind, Conditions},
     first_keys,
 };
 use parking_lot::Mutex;

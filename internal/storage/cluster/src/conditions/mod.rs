@@ -1,7 +1,5 @@
 //! The conditions of a cluster's storage, and what the parts need to raise them.
 
-pub(crate) mod causes;
-
 use std::time::Duration;
 
 use tokio::time::Instant;

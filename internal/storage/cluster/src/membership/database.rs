@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use ottla_health::cluster::{NO_STANDBY, READ_ONLY};
+use ottla_health::catalogue::{DATABASE_LACKS_STANDBY, DATABASE_READ_ONLY};
 use ottla_storage::conditions::{Case, Conditions};
 use tokio::time::sleep;
 
@@ -14,9 +14,9 @@ pub(super) async fn report(database: &dyn Database, conditions: &Conditions) -> 
     loop {
         let read_only =
             database.is_read_only().then(|| Case::of_broker(&"default_transaction_read_only is on"));
-        conditions.set(&READ_ONLY, Vec::from_iter(read_only));
+        conditions.set(&DATABASE_READ_ONLY, Vec::from_iter(read_only));
         let standby = database.absent_standby().map(|why| Case::of_broker(&why));
-        conditions.set(&NO_STANDBY, Vec::from_iter(standby));
+        conditions.set(&DATABASE_LACKS_STANDBY, Vec::from_iter(standby));
         sleep(INTERVAL).await;
     }
 }

@@ -4,8 +4,8 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use ottla_health::cluster::BUCKET_FAILS;
-use ottla_storage::conditions::{Case, causes::NOT_RENEWED};
+use ottla_health::catalogue::{BUCKET_CREDENTIALS_NOT_RENEWED, BUCKET_FAILS};
+use ottla_storage::conditions::Case;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -110,7 +110,7 @@ fn report(member: &Member, failure: Option<String>) {
         .map(|why| member.bucket.with_doctor(Case::of_broker(&why)));
     member.conditions.set(&BUCKET_FAILS, Vec::from_iter(case));
     let renewal = member.bucket.objects.renewal_failure().map(|why| Case::of_broker(&why));
-    member.conditions.set(&NOT_RENEWED, Vec::from_iter(renewal));
+    member.conditions.set(&BUCKET_CREDENTIALS_NOT_RENEWED, Vec::from_iter(renewal));
 }
 
 fn others_are(member: &Member, condition: Condition) -> bool {

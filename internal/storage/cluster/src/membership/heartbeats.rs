@@ -10,6 +10,9 @@ use std::{
     time::Duration,
 };
 
+use ottla_health::catalogue::{
+    BROKER_DOES_NOT_ANSWER, BROKER_LOST, BROKER_WITHDRAWN, DATABASE_QUEUE_GROWS, LEFT_CLUSTER,
+};
 use ottla_storage::{ClusterView, Leader, Versions, conditions::Case};
 use tokio::{
     sync::watch,
@@ -18,10 +21,7 @@ use tokio::{
 
 use super::health::Health;
 use crate::{
-    conditions::{
-        broker_subject,
-        causes::{BROKER_LOST, BROKER_SILENT, BROKER_WITHDRAWN, LEFT_CLUSTER, QUEUE_GROWS},
-    },
+    conditions::broker_subject,
     incarnation::Incarnation,
     membership::Member,
     meta::{BrokerRow, Condition, Lost, Roster},
@@ -173,9 +173,9 @@ fn measure(member: &Member, roster: &Roster, age: Duration) {
         Case::new(&broker_subject(row.node.id), &"its advertised address or its access to the bucket fails")
     };
     member.conditions.set(&BROKER_WITHDRAWN, roster.brokers.iter().filter(is_withdrawn).map(case).collect());
-    member.conditions.set(&BROKER_SILENT, member.peers.silent_brokers(roster));
+    member.conditions.set(&BROKER_DOES_NOT_ANSWER, member.peers.silent_brokers(roster));
     let queue = member.database.has_long_queue().then(|| Case::of_broker(&"a listener holds it up"));
-    member.conditions.set(&QUEUE_GROWS, Vec::from_iter(queue));
+    member.conditions.set(&DATABASE_QUEUE_GROWS, Vec::from_iter(queue));
 }
 
 fn publish(member: &Member, incarnation: &Incarnation, roster: &Arc<Roster>) {

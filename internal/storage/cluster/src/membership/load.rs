@@ -8,13 +8,13 @@ use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration}
 
 use futures_util::{StreamExt, stream};
 use ottla_budget::as_own_holder;
+use ottla_health::catalogue::PARTITIONS_NOT_LOADED;
 use ottla_records::LogId;
 use ottla_storage::{Shard, conditions::Case};
 use tokio::time::sleep;
 
 use crate::{
     bucket::{FetchError, decode_directory},
-    conditions::causes::NOT_LOADED,
     format::{Directory, LogState},
     incarnation::Incarnation,
     membership::Member,
@@ -51,7 +51,7 @@ pub(super) async fn load(
     if let Some(error) = failure {
         let detail =
             format!("{} shards cannot be loaded yet: {error}", shards.without(&loaded).iter().count());
-        member.conditions.raise(&NOT_LOADED, member.bucket.with_check(Case::of_broker(&detail)));
+        member.conditions.raise(&PARTITIONS_NOT_LOADED, member.bucket.with_check(Case::of_broker(&detail)));
     }
     member.state.serve(&loaded, &objects, logs, &member.time);
     report_withheld(member);
@@ -91,10 +91,10 @@ fn report_withheld(member: &Member) {
         all.values().next().map(|first| format!("{} of them wait, because {}", all.len(), first.why))
     };
     match detail {
-        Some(detail) => {
-            member.conditions.raise(&NOT_LOADED, member.bucket.with_check(Case::new(WITHHELD, &detail)))
-        }
-        None => member.conditions.clear(&NOT_LOADED, WITHHELD),
+        Some(detail) => member
+            .conditions
+            .raise(&PARTITIONS_NOT_LOADED, member.bucket.with_check(Case::new(WITHHELD, &detail))),
+        None => member.conditions.clear(&PARTITIONS_NOT_LOADED, WITHHELD),
     }
 }
 

@@ -50,6 +50,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_health::catalogue::LEFT_CLUSTER;
 use ottla_storage::{
     ClusterView, Random, TimeJudge,
     conditions::{Case, Conditions},
@@ -70,7 +71,6 @@ pub(crate) use self::{
 };
 use crate::{
     bucket::Bucket,
-    conditions::causes::LEFT_CLUSTER,
     incarnation::Incarnation,
     mark,
     meta::{Database, Lost, ShardSet},

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use ottla_health::cluster::RESTORED;
+use ottla_health::catalogue::DATABASE_RESTORED;
 use ottla_records::{LeaderEpoch, Outcome, ProducerInstance, TimestampMs};
 use ottla_storage::{
     GroupListing, GroupStore, SHARDS, SchemaChange, SchemaKey, SchemaStore, Shard, StateStoreError,
@@ -42,9 +42,9 @@ const LOST_RECORDS: &str = "the database has lost acknowledged records: it has f
 pub(super) async fn recall_loss(member: &Member, meta: &dyn Meta) -> Result<(), Lost> {
     // Raising it again would prolong it.
     if let Some(detail) = meta.recent_loss(AFTER_LOSS.unwrap_or_default()).await?
-        && member.conditions.cases(RESTORED.code).iter().all(|case| case.detail != detail)
+        && member.conditions.cases(DATABASE_RESTORED.code).iter().all(|case| case.detail != detail)
     {
-        member.conditions.raise(&RESTORED, member.bucket.with_check(Case::of_broker(&detail)));
+        member.conditions.raise(&DATABASE_RESTORED, member.bucket.with_check(Case::of_broker(&detail)));
     }
     Ok(())
 }
@@ -157,7 +157,7 @@ pub(super) async fn take_over(
 }
 
 async fn report_loss(member: &Member, meta: &dyn Meta, detail: &str) -> Result<(), Lost> {
-    member.conditions.raise(&RESTORED, member.bucket.with_check(Case::of_broker(&detail)));
+    member.conditions.raise(&DATABASE_RESTORED, member.bucket.with_check(Case::of_broker(&detail)));
     match meta.recent_loss(SAME_LOSS_WITHIN).await? {
         Some(_) => Ok(()),
         None => meta.note_loss(detail).await,

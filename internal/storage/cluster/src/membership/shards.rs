@@ -2,6 +2,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
+use ottla_health::catalogue::PARTITIONS_NOT_LOADED;
 use ottla_records::LeaderEpoch;
 use ottla_storage::{Shard, Tenure, clock_numbers::lowest_epoch};
 use tokio::{
@@ -11,7 +12,6 @@ use tokio::{
 
 use super::load::load;
 use crate::{
-    conditions::causes::NOT_LOADED,
     incarnation::Incarnation,
     membership::Member,
     meta::{Lost, Roster, ShardSet},
@@ -65,7 +65,7 @@ pub(super) async fn take(member: &Member, incarnation: &Incarnation) -> Result<I
             unloaded = load(member, incarnation, unloaded).await?;
         }
         if unloaded.is_empty() {
-            member.conditions.clear(&NOT_LOADED, "");
+            member.conditions.clear(&PARTITIONS_NOT_LOADED, "");
         } else {
             sleep(LOAD_PAUSE).await;
         }

@@ -3,15 +3,11 @@
 
 use std::{convert::Infallible, future::pending, time::Duration};
 
+use ottla_health::catalogue::{DATABASE_LACKS_RESERVE, OBJECTS_NOT_DELETED};
 use ottla_storage::conditions::Case;
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    conditions::causes::{NO_RESERVE, NOT_DELETED},
-    membership::Member,
-    meta::Lost,
-    objects::ObjectError,
-};
+use crate::{membership::Member, meta::Lost, objects::ObjectError};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The pause before each attempt to get the reserve back. A failed one fills the disk for a moment.
@@ -65,20 +61,20 @@ async fn keep_reserve(member: &Member) -> Infallible {
         if member.state.read().is_keeper()
             && let Err(error) = database.keep_reserve().await
         {
-            member.conditions.raise(&NO_RESERVE, Case::of_broker(&error));
+            member.conditions.raise(&DATABASE_LACKS_RESERVE, Case::of_broker(&error));
             sleep(RENEWAL_PAUSE).await;
         } else {
-            member.conditions.clear(&NO_RESERVE, "");
+            member.conditions.clear(&DATABASE_LACKS_RESERVE, "");
         }
     }
 }
 
 fn report<T>(member: &Member, job: &str, result: Result<T, ObjectError>) -> Option<T> {
     match &result {
-        Ok(_) => member.conditions.clear(&NOT_DELETED, job),
+        Ok(_) => member.conditions.clear(&OBJECTS_NOT_DELETED, job),
         Err(error) => {
             let detail = format!("the tables keep the space of deleted records: {error}");
-            member.conditions.raise(&NOT_DELETED, Case::new(job, &detail));
+            member.conditions.raise(&OBJECTS_NOT_DELETED, Case::new(job, &detail));
         }
     }
     result.ok()

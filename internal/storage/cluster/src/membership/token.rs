@@ -4,6 +4,7 @@
 //! this cluster has used the bucket, or with the operator's code. A condition reports each such loss.
 
 use bytes::Bytes;
+use ottla_health::catalogue::BUCKET_TOKEN_LOST;
 use ottla_records::crc::crc32c_append;
 pub(crate) use ottla_storage::BUCKET_TOKEN_KEY as TOKEN_KEY;
 use ottla_storage::{BucketCall, Random, SINGLE_BROKER_TOKEN, conditions::Case, probe_bucket};
@@ -11,7 +12,6 @@ use ottla_storage::{BucketCall, Random, SINGLE_BROKER_TOKEN, conditions::Case, p
 use super::{error::JoinError, keys};
 use crate::{
     bucket::Bucket,
-    conditions::causes::TOKEN_LOST,
     identity,
     mark::{Mark, Standing},
     membership::Member,
@@ -88,7 +88,8 @@ pub(super) async fn renew(
 ) -> Result<Result<(), ObjectError>, Lost> {
     let Member { bucket, conditions, .. } = member;
     let Some(token) = meta.fact(Fact::BucketToken).await? else { return Ok(Ok(())) };
-    let report = |detail: &str| conditions.raise(&TOKEN_LOST, bucket.with_check(Case::of_broker(&detail)));
+    let report =
+        |detail: &str| conditions.raise(&BUCKET_TOKEN_LOST, bucket.with_check(Case::of_broker(&detail)));
     let write = async {
         let seen = bucket.call(BucketCall::Get, 0, ATTEMPTS, || bucket.objects.revision(TOKEN_KEY)).await?;
         // Brokers may delete old versions only of the mark.

@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, convert::Infallible, ops::Range, time::Duration};
 
 use bytes::Bytes;
+use ottla_health::catalogue::OBJECTS_DAMAGED;
 use ottla_records::{LeaderEpoch, LogId, Offset, crc::crc32c};
 use ottla_storage::{Shard, conditions::Case};
 use tokio::{
@@ -16,7 +17,6 @@ use tokio::{
 use super::Upkeep;
 use crate::{
     bucket::FetchError,
-    conditions::causes::OBJECTS_DAMAGED,
     format::{Directory, Finding, Run},
     incarnation::Incarnation,
     meta::{Lost, SegmentQuery, SegmentRow, ShardSet},

@@ -18,6 +18,7 @@
 
 use std::{convert::Infallible, time::Duration};
 
+use ottla_health::catalogue::OBJECTS_NOT_DELETED;
 use ottla_storage::{
     BucketCall,
     conditions::{Case, Conditions},
@@ -27,7 +28,6 @@ use tokio::time::{Instant, sleep};
 use super::Upkeep;
 use crate::{
     bucket::Bucket,
-    conditions::causes::NOT_DELETED,
     identity::{self, Deletable},
     incarnation::Incarnation,
     mark,
@@ -109,7 +109,7 @@ pub(super) async fn keep_sweeping(upkeep: &Upkeep, incarnation: &Incarnation) ->
         let delay = state.read().logs.deletion_delay().min(DELAY_MAX);
         let has_first_shard = state.read().is_keeper();
         if !has_first_shard {
-            conditions.set(&NOT_DELETED, Vec::new());
+            conditions.set(&OBJECTS_NOT_DELETED, Vec::new());
         }
         let has_more = has_first_shard
             && (incarnation.meta.purge().await?
@@ -152,12 +152,12 @@ impl Sweep<'_> {
                 let count = keys.len();
                 let example = keys.first().map_or("", String::as_str);
                 let detail = format!("old objects such as {example} stay: {why}");
-                self.conditions.raise(&NOT_DELETED, Case::of_broker(&detail));
+                self.conditions.raise(&OBJECTS_NOT_DELETED, Case::of_broker(&detail));
                 self.refused += count;
                 dead.retain(|object| !keys.contains(&object.key()));
             }
             Err(error) => {
-                self.conditions.raise(&NOT_DELETED, Case::of_broker(&error));
+                self.conditions.raise(&OBJECTS_NOT_DELETED, Case::of_broker(&error));
                 dead.clear();
             }
         }
@@ -172,7 +172,7 @@ impl Sweep<'_> {
     /// Ends the condition, unless refused objects wait for the next pass.
     fn note_deleted(&self) {
         if self.refused == 0 {
-            self.conditions.clear(&NOT_DELETED, "");
+            self.conditions.clear(&OBJECTS_NOT_DELETED, "");
         }
     }
 
@@ -190,11 +190,11 @@ impl Sweep<'_> {
             Ok(keys) => keys,
             Err(error) => {
                 let detail = format!("unfinished uploads stay, because {prefix} cannot be listed: {error}");
-                self.conditions.raise(&NOT_DELETED, Case::new(&prefix, &detail));
+                self.conditions.raise(&OBJECTS_NOT_DELETED, Case::new(&prefix, &detail));
                 return Ok(false);
             }
         };
-        self.conditions.clear(&NOT_DELETED, &prefix);
+        self.conditions.clear(&OBJECTS_NOT_DELETED, &prefix);
         meta.mark_dead(keys.iter().filter_map(|key| ObjectId::of_key(ended, key)).collect()).await?;
         self.last_key = keys.pop();
         if self.last_key.is_none() {

@@ -2,12 +2,11 @@
 
 use std::{convert::Infallible, time::Duration};
 
+use ottla_health::catalogue::RETENTION_FAILS;
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{
     AppendError, DeletedBy, DeletionNotes, Log, LogSettings, ReadError, TimeJudge, TimeQuery,
-    compaction::retention_period,
-    conditions::{Case, causes::RETENTION_FAILS},
-    deletion_notes, limit_of_age, log_deletion,
+    compaction::retention_period, conditions::Case, deletion_notes, limit_of_age, log_deletion,
 };
 use tokio::time::sleep;
 

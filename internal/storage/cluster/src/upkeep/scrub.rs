@@ -6,6 +6,7 @@
 
 use std::{convert::Infallible, future::pending, time::Duration};
 
+use ottla_health::catalogue::BUCKET_NOT_SCRUBBED;
 use ottla_records::{TimestampMs, crc::crc32c};
 use ottla_storage::{BucketCall, Clock, conditions::Case};
 use tokio::time::{Instant, sleep};
@@ -13,7 +14,6 @@ use tokio::time::{Instant, sleep};
 use super::{Upkeep, damage::await_verdicts};
 use crate::{
     bucket::FetchError,
-    conditions::causes::NOT_SCRUBBED,
     incarnation::Incarnation,
     meta::{Lost, SegmentRow, ShardSet},
     objects::{IncarnationId, ObjectId},
@@ -68,7 +68,7 @@ pub(super) async fn keep_scrubbing(upkeep: &Upkeep, incarnation: &Incarnation) -
         !incarnation.meta.segments_by_object(ShardSet::ALL, ObjectId::default()).await?.is_empty();
     let case =
         is_unchecked.then(|| Case::of_broker(&"the first search for missing segments has not finished"));
-    upkeep.conditions.set(&NOT_SCRUBBED, Vec::from_iter(case));
+    upkeep.conditions.set(&BUCKET_NOT_SCRUBBED, Vec::from_iter(case));
     sleep(FIRST_PAUSE).await;
     let mut since = None;
     loop {
@@ -79,7 +79,7 @@ pub(super) async fn keep_scrubbing(upkeep: &Upkeep, incarnation: &Incarnation) -
             scrub.round(&|object| interval.is_some_and(|it| is_due(object, it, since, now))).await?;
         if is_unchecked && is_complete {
             await_verdicts(upkeep).await;
-            upkeep.conditions.set(&NOT_SCRUBBED, Vec::new());
+            upkeep.conditions.set(&BUCKET_NOT_SCRUBBED, Vec::new());
             is_unchecked = false;
         }
         sleep(round_time.saturating_sub(began.elapsed()).max(ROUND_MIN)).await;

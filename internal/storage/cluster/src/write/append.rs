@@ -1,12 +1,10 @@
 //! Appends to the logs that this broker leads.
 
+use ottla_health::catalogue::TOO_MANY_PRODUCERS;
 use ottla_records::LogId;
 use ottla_storage::{
     AppendError, Clock, Produced, Stamp, Ticket,
-    conditions::{
-        Case,
-        causes::{FORGOTTEN_PRODUCERS, TOO_MANY_PRODUCERS},
-    },
+    conditions::{Case, FORGOTTEN_PRODUCERS},
 };
 
 use super::Writer;

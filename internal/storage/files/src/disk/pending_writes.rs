@@ -4,11 +4,9 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_storage::{
     Clock,
-    conditions::{Case, Conditions},
+    conditions::{Case, Conditions, catalogue::DISK_HANGS},
 };
 use parking_lot::Mutex;
-
-use crate::causes::DISK_HANGS;
 
 /// Producers usually time out after 30 s, and the condition must show before that.
 const WRITE_HANGS_AFTER: Duration = Duration::from_secs(10);

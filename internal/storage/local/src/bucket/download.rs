@@ -11,9 +11,11 @@ use std::{
     time::Duration,
 };
 
-use ottla_storage::{Access, DiskFile, FileKind, conditions::Case};
+use ottla_storage::{
+    Access, DiskFile, FileKind,
+    conditions::{Case, catalogue::BACKUP_DOWNLOAD_FAILS},
+};
 use ottla_storage_files::{
-    causes::DOWNLOAD_FAILS,
     disk::{RemoteError, is_full, unless_missing},
     faults::Stopping,
     segment::Part,
@@ -74,7 +76,7 @@ impl Downloader {
             }
             let failures = self.failures.values().map(|failure| failure.case.clone());
             let cases = obstacle.iter().map(|error| Case::of_broker(error)).chain(failures).collect();
-            self.remote.reads.conditions.set(&DOWNLOAD_FAILS, cases);
+            self.remote.reads.conditions.set(&BACKUP_DOWNLOAD_FAILS, cases);
             self.remote.reads.cache.drop_expired();
             self.remote.copies.drop_expired();
         }
@@ -222,7 +224,7 @@ impl Downloader {
             {
                 return Err(error);
             }
-            conditions.raise(&DOWNLOAD_FAILS, Case::of_broker(&error));
+            conditions.raise(&BACKUP_DOWNLOAD_FAILS, Case::of_broker(&error));
             self.remote.signal.sleep(TICK)?;
         }
         set_modified(file.as_ref(), row.modified);
@@ -286,7 +288,7 @@ impl Downloader {
             return;
         }
         // An earlier outage is over, and this pass can take hours.
-        self.remote.reads.conditions.clear(&DOWNLOAD_FAILS, "");
+        self.remote.reads.conditions.clear(&BACKUP_DOWNLOAD_FAILS, "");
         if left == 0 {
             tracing::info!("the download from the bucket is complete");
         } else if now >= self.progress_due {

@@ -14,12 +14,12 @@ use std::{
 
 use ottla_storage::{
     Clock, DiskFile, IoPermission, SyncError,
-    conditions::{Case, Cause, Conditions},
+    conditions::{
+        Case, Cause, Conditions,
+        catalogue::{BACKUP_OBJECT_UNREADABLE, BACKUP_READS_FAIL},
+    },
 };
-use ottla_storage_files::{
-    causes::{REMOTE_READS_FAIL, REMOTE_UNREADABLE},
-    disk::RemoteError,
-};
+use ottla_storage_files::disk::RemoteError;
 use ottla_storage_state::catalog::{CatalogFile, FileName};
 use parking_lot::Mutex;
 
@@ -61,7 +61,7 @@ impl RemoteFile {
             reads
                 .outages
                 .check(self.row.id, at)
-                .inspect_err(|error| self.raise(reads, &REMOTE_READS_FAIL, at, error))?;
+                .inspect_err(|error| self.raise(reads, &BACKUP_READS_FAIL, at, error))?;
             let began = reads.clock.monotonic();
             let (answer, until) = reads.cache.read(self.row.id, at..end);
             let part = &mut buf[(at - start) as usize..(until - start) as usize];
@@ -75,7 +75,7 @@ impl RemoteFile {
                     }
                 }
                 Err(error @ RemoteError::Damaged(_)) => {
-                    self.raise(reads, &REMOTE_UNREADABLE, at, &error);
+                    self.raise(reads, &BACKUP_OBJECT_UNREADABLE, at, &error);
                     if is_strict || !matches!(self.row.name, FileName::Segment(..)) {
                         return Err(error);
                     }
@@ -84,7 +84,7 @@ impl RemoteFile {
                 Err(error) => {
                     if let Ok(piece) = reads.cache.piece_at(self.row.id, at) {
                         reads.outages.add(self.row.id, &piece, &error, began);
-                        self.raise(reads, &REMOTE_READS_FAIL, at, &error);
+                        self.raise(reads, &BACKUP_READS_FAIL, at, &error);
                     }
                     return Err(error);
                 }

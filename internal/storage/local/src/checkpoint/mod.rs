@@ -37,9 +37,9 @@ use std::{
 
 use ottla_storage::{
     Clock, IoPermission,
-    conditions::{Case, Conditions},
+    conditions::{Case, Conditions, catalogue::DISK_UNRELIABLE},
 };
-use ottla_storage_files::{causes::DISK_UNRELIABLE, data_dir::ClockFile, disk::is_full, faults::Faults};
+use ottla_storage_files::{data_dir::ClockFile, disk::is_full, faults::Faults};
 
 pub use self::deleted_logs::GoneHandler;
 pub(crate) use self::{

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_storage::conditions::{Case, Conditions, causes::DISK_SLOW};
+use ottla_storage::conditions::{Case, Conditions, catalogue::DISK_SLOW};
 
 /// A request can wait for several commits, and producers usually time out after 30 s.
 const SLOW: Duration = Duration::from_secs(2);

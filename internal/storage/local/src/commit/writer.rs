@@ -10,10 +10,7 @@ use std::{collections::VecDeque, io, mem, sync::Arc, time::Duration};
 use ottla_records::{BatchHeader, LogId};
 use ottla_storage::{
     AppendError, Clock, Log, Sender, StorageMetrics, TimeJudge,
-    conditions::{
-        Case, Conditions,
-        causes::{FORGOTTEN_PRODUCERS, TOO_MANY_PRODUCERS},
-    },
+    conditions::{Case, Conditions, FORGOTTEN_PRODUCERS, catalogue::TOO_MANY_PRODUCERS},
 };
 use ottla_storage_files::{disk::is_full, faults::Faults, wal::record_len};
 use parking_lot::Mutex;

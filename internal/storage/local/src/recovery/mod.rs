@@ -19,10 +19,12 @@ use ottla_records::{LogId, TimestampMs};
 use ottla_storage::{
     BLOCK, Disk, Producers,
     clock_numbers::lowest_epoch,
-    conditions::{Case, Conditions},
+    conditions::{
+        Case, Conditions,
+        catalogue::{DISK_UNRELIABLE, STORAGE_LOST_UNSYNCED_RECORDS},
+    },
 };
 use ottla_storage_files::{
-    causes::{DISK_UNRELIABLE, UNSYNCED_LOST},
     checkpoint::{Checkpoint, Checkpoints},
     disk::{rewrite_range, unless_missing, write_zeros},
     segment::{Part, parse_dir_name},
@@ -79,7 +81,10 @@ impl Recovered {
     /// Raises the faults that recovery has passed over.
     pub(crate) fn report(&self, conditions: &Conditions) {
         if self.wal.has_gap {
-            conditions.raise(&UNSYNCED_LOST, Case::of_broker(&"the last records did not reach the disk"));
+            conditions.raise(
+                &STORAGE_LOST_UNSYNCED_RECORDS,
+                Case::of_broker(&"the last records did not reach the disk"),
+            );
         }
         if self.unwritten_files > 0 {
             let detail =

@@ -25,10 +25,12 @@ use std::{
 
 use ottla_storage::{
     Access, BLOCK, Clock, DataDir, Disk, DiskFile, FileKind,
-    conditions::{Case, Conditions},
+    conditions::{
+        Case, Conditions,
+        catalogue::{DISK_FULL, INODES_EXHAUSTED},
+    },
 };
 use ottla_storage_files::{
-    causes::{DISK_FULL, NO_INODES},
     disk::{Purpose, create_anew, is_full, lacks_inodes, system, write_zeros},
     file_names::RESERVE_FILE,
     watermark::unless_full,
@@ -303,14 +305,14 @@ impl Space {
 
     fn clear_conditions(&self) {
         self.conditions.set(&DISK_FULL, Vec::new());
-        self.conditions.set(&NO_INODES, Vec::new());
+        self.conditions.set(&INODES_EXHAUSTED, Vec::new());
     }
 
     /// `failure` is the error of the last test for space, unless it only found none.
     fn report_full(&self, failure: Option<io::Error>) {
         let (present, absent, state) = match self.is_out_of_inodes() {
-            true => (&NO_INODES, &DISK_FULL, "has no free inodes"),
-            false => (&DISK_FULL, &NO_INODES, "is full"),
+            true => (&INODES_EXHAUSTED, &DISK_FULL, "has no free inodes"),
+            false => (&DISK_FULL, &INODES_EXHAUSTED, "is full"),
         };
         let detail = match failure {
             Some(error) => format!("the test for room fails: {error}"),

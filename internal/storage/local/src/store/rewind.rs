@@ -4,8 +4,10 @@
 //! Only a start can tell them from the lost ones, because no producer has written yet. After any other stop, a client has
 //! chosen such an offset, and it stays.
 
-use ottla_storage::{Clock, Log, conditions::Case};
-use ottla_storage_files::causes::UNSYNCED_LOST;
+use ottla_storage::{
+    Clock, Log,
+    conditions::{Case, catalogue::STORAGE_LOST_UNSYNCED_RECORDS},
+};
 use ottla_storage_state::StateDb;
 
 use super::LogStore;
@@ -23,5 +25,5 @@ pub(super) fn rewind_groups(store: &LogStore, state: &StateDb) {
         }
         Err(error) => format!("the start cannot move groups back, so they may skip new records: {error}"),
     };
-    store.conditions.raise(&UNSYNCED_LOST, Case::new("groups", &detail));
+    store.conditions.raise(&STORAGE_LOST_UNSYNCED_RECORDS, Case::new("groups", &detail));
 }

@@ -24,10 +24,9 @@ use ottla_storage::{
     DeliveryReceiver, FaultHandler, GroupStore, Log, LogSettings, Produced, ProducerEntry, SchemaStore,
     SecurityStore, SettingStore, SortingMetrics, Storage, StorageError, StorageMetrics, Ticket, TimeJudge,
     TopicRow, TopicState, TopicStore,
-    conditions::{Case, Conditions},
+    conditions::{Case, Conditions, catalogue::STORAGE_LACKS_CHECKSUMS},
 };
 use ottla_storage_files::{
-    causes::NO_CHECKSUMS,
     data_dir::{
         CUT, ClockFile, DELETE_INCOMPLETE, DataDirParts, DirLock, cut_file, is_incomplete, is_unused,
     },
@@ -195,7 +194,7 @@ impl LocalStorage {
         refuse_if(!topics.is_empty())?;
         check_database(environment.disk.as_ref(), dir, next_log, cluster_id.as_deref())?;
         if let Some(why) = &state.why_no_checksums {
-            conditions.raise(&NO_CHECKSUMS, Case::of_broker(why));
+            conditions.raise(&STORAGE_LACKS_CHECKSUMS, Case::of_broker(why));
         }
         let known = known_logs(&topics, next_log);
         let gone = {

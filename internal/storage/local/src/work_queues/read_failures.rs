@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, io, time::Duration};
 
 use ottla_records::{LogId, Offset};
-use ottla_storage::conditions::{Case, Conditions};
-use ottla_storage_files::{causes::CANNOT_SORT, disk::RemoteError};
+use ottla_storage::conditions::{Case, Conditions, catalogue::STORAGE_CANNOT_SORT};
+use ottla_storage_files::disk::RemoteError;
 use parking_lot::Mutex;
 
 /// A batch counts as lost when all attempts in this time have found it so.
@@ -67,6 +67,6 @@ impl ReadFailures {
                 cases.push(case.clone());
             }
         }
-        conditions.set(&CANNOT_SORT, cases);
+        conditions.set(&STORAGE_CANNOT_SORT, cases);
     }
 }

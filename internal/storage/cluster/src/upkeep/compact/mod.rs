@@ -22,11 +22,10 @@ mod source;
 use std::{collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
 
 use ottla_budget::UnreadableBatch;
+use ottla_health::catalogue::COMPACTION_FAILS;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
-    CleanerPace, Log, Read, ReadError, TombstoneSearch,
-    compaction::CLEANER_PAUSE_MIN,
-    conditions::{Case, causes::COMPACTION_FAILS},
+    CleanerPace, Log, Read, ReadError, TombstoneSearch, compaction::CLEANER_PAUSE_MIN, conditions::Case,
 };
 use tokio::time::Instant;
 

@@ -12,9 +12,11 @@ use std::{
 };
 
 use ottla_records::TimestampMs;
-use ottla_storage::{Access, BLOCK, DiskFile, FileKind, conditions::Case};
+use ottla_storage::{
+    Access, BLOCK, DiskFile, FileKind,
+    conditions::{Case, catalogue::DISK_UNRELIABLE},
+};
 use ottla_storage_files::{
-    causes::DISK_UNRELIABLE,
     disk::{PIECE, RemoteError, UncachedFile, WithoutBadBlocks, unless_missing},
     sealed::SealedFile,
     segment::{Cleaned, Part, crc_matches, header_at},

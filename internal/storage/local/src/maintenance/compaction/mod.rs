@@ -37,7 +37,7 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::{
     Clock, Log, Random, StorageMetrics, SyncError, TimeJudge, TombstoneSearch, WallTime,
     compaction::CompactionNeed,
-    conditions::{Case, Conditions, causes::COMPACTION_FAILS},
+    conditions::{Case, Conditions, catalogue::COMPACTION_FAILS},
 };
 use ottla_storage_files::{disk::system, faults::Faults};
 use parking_lot::Mutex;

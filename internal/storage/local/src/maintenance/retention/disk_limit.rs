@@ -8,12 +8,12 @@ use std::{
 
 use ottla_storage::{
     BLOCK, Clock, Log,
-    conditions::{Case, Conditions, causes::RETENTION_FAILS},
+    conditions::{
+        Case, Conditions,
+        catalogue::{DISK_LIMIT_EXCEEDED, RETENTION_FAILS},
+    },
 };
-use ottla_storage_files::{
-    causes::DISK_LIMIT,
-    sealed::{SealedFile, Unsorted, needed_files},
-};
+use ottla_storage_files::sealed::{SealedFile, Unsorted, needed_files};
 
 use super::{
     EMPTIED_BYTES, SETTING,
@@ -235,12 +235,12 @@ impl DiskLimit {
             };
             Case::of_broker(&format_args!("the disk is {mib} MiB above its limit of {percent} %{cause}"))
         };
-        self.conditions.set(&DISK_LIMIT, Vec::from_iter((excess > 0).then(case)));
+        self.conditions.set(&DISK_LIMIT_EXCEEDED, Vec::from_iter((excess > 0).then(case)));
     }
 
     /// Publishes that a check has failed.
     pub(super) fn report_error(&self, error: &io::Error) {
         self.conditions.raise(&RETENTION_FAILS, Case::new(SETTING, error));
-        self.conditions.set_unknown(&DISK_LIMIT, error);
+        self.conditions.set_unknown(&DISK_LIMIT_EXCEEDED, error);
     }
 }

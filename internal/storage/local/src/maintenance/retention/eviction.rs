@@ -8,7 +8,7 @@ use std::{cmp::Reverse, io, slice, sync::Arc, time::Duration};
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{
     Clock, Log, Tiering,
-    conditions::{Case, causes::RETENTION_FAILS},
+    conditions::{Case, catalogue::RETENTION_FAILS},
 };
 use ottla_storage_files::segment::Part;
 

@@ -8,7 +8,7 @@ use std::{collections::HashMap, io, ops::Range, sync::Arc, time::Duration};
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{
     Clock, Log,
-    conditions::{Case, causes::RETENTION_FAILS},
+    conditions::{Case, catalogue::RETENTION_FAILS},
     erasure::{is_expired, is_head_due, is_overdue},
     limit_of_age,
 };

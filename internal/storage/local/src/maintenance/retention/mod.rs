@@ -29,7 +29,7 @@ use std::{
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{
     AppendError, Clock, DeletedBy, Log, TimeJudge,
-    conditions::{Case, Conditions, causes::RETENTION_FAILS},
+    conditions::{Case, Conditions, catalogue::RETENTION_FAILS},
     deletion_notes,
     gaps::records_in,
     limit_of_age, log_deletion,

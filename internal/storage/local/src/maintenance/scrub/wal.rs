@@ -10,9 +10,11 @@ use std::{
 };
 
 use ottla_records::Offset;
-use ottla_storage::{BLOCK, Damage, DiskFile, Log, conditions::Case};
+use ottla_storage::{
+    BLOCK, Damage, DiskFile, Log,
+    conditions::{Case, catalogue::DISK_UNRELIABLE},
+};
 use ottla_storage_files::{
-    causes::DISK_UNRELIABLE,
     disk::UncachedFile,
     wal::{FileHeader, RecordHeader, read_aligned, read_header, read_record},
 };

@@ -13,10 +13,9 @@ use std::{
 use ottla_records::LogId;
 use ottla_storage::{
     Access, AccessMark, Disk, FileKind, IfMarked, TopicRow,
-    conditions::{Case, Conditions},
+    conditions::{Case, Conditions, catalogue::DISK_UNRELIABLE},
 };
 use ottla_storage_files::{
-    causes::DISK_UNRELIABLE,
     data_dir::write_access,
     disk::{is_full, replace_file},
     faults::Faults,

@@ -11,9 +11,11 @@ use std::{
     time::Duration,
 };
 
-use ottla_storage::{DiskFile, IoPermission, SyncError, conditions::Case};
+use ottla_storage::{
+    DiskFile, IoPermission, SyncError,
+    conditions::{Case, catalogue::DISK_UNRELIABLE},
+};
 use ottla_storage_files::{
-    causes::DISK_UNRELIABLE,
     disk::RemoteError,
     sealed::{Directory, directory_path, has_directory},
 };
