@@ -171,14 +171,14 @@ fn a_registry_that_is_almost_full_shows_until_subjects_are_deleted() {
     let settings = format!("\n{}", serde_json::json!({"compatibilityGroup": "g".repeat(1000)}));
     until_almost_full().for_each(|subject| call("PUT /config", subject, &settings));
     call("DELETE /config", 0, "\n");
-    assert_eq!(broker.measured("schema-memory"), [""; 0]);
+    assert_eq!(broker.measured("memory-short"), [""; 0]);
     for subject in until_almost_full() {
         call("POST /subjects", subject, concat!("/versions\n", r#"{"schema": "\"int\""}"#));
     }
-    assert_eq!(broker.measured("schema-memory").len(), 1);
+    assert!(matches!(&broker.measured("memory-short")[..], [case] if case.starts_with("schemas: ")));
     call("DELETE /subjects", 0, "\n");
     call("DELETE /subjects", 0, "?permanent=true\n");
-    assert_eq!(broker.measured("schema-memory"), [""; 0]);
+    assert_eq!(broker.measured("memory-short"), [""; 0]);
 }
 
 fn with_manual_clock() -> (TestBroker, Arc<ManualClock>, Shell) {

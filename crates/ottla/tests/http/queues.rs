@@ -445,7 +445,7 @@ fn the_doctor_and_the_findings_name_a_stalled_group_and_the_limit_of_waiting_rec
     let doctor = ["doctor", "--max-lag", "1", "-o", "plain", "-b", &web.broker.addresses[0].to_string()];
     let report = String::from_utf8(binary().args(doctor).output().unwrap().stdout).unwrap();
     let found =
-        ["queue-stalled\tq\tstalled partitions: 1", "queue-space\tbroker 0", "queue-memory", "\tbacklog\t"]
+        ["queue-stalled\tq\tstalled partitions: 1", "queue-space\tbroker 0", "memory-short", "\tbacklog\t"]
             .map(|it| report.matches(it).count());
     assert_eq!(found, [1, 1, 0, 0], "{report}");
     client(&web, "config unset --broker 0 queue.waiting.bytes");

@@ -46,6 +46,8 @@ pub struct Cause {
     pub doctor_check: Option<DoctorCheck>,
     /// Whether doctor finds the fault itself too, and knows more about it. Its finding then replaces the broker's.
     pub judged_by_doctor: bool,
+    /// The conditions that were merged into this one. Its own code must be new, or an entry of `alert.ignore` would silence more than it did.
+    pub former_codes: &'static [FormerCode],
 }
 
 /// A condition that takes over from a case.
@@ -89,6 +91,25 @@ pub enum DoctorCheck {
     Groups,
     Producers,
     Queues,
+}
+
+/// A condition that was merged into another one. Operators, stored alerts and older brokers still know its code.
+#[derive(Clone, Copy, Debug)]
+pub struct FormerCode {
+    pub code: &'static str,
+    /// Its cases now have this before their old subject. If several prefixes fit a subject, the longest one counts.
+    pub subject_prefix: &'static str,
+}
+
+impl Cause {
+    /// The code and the subject that a case had before a merge.
+    pub fn former_case<'a>(&self, subject: &'a str) -> Option<(&'static str, &'a str)> {
+        let fitting = self
+            .former_codes
+            .iter()
+            .filter_map(|it| Some((it.code, subject.strip_prefix(it.subject_prefix)?)));
+        fitting.min_by_key(|(_, rest)| rest.len())
+    }
 }
 
 impl PartialEq for Cause {

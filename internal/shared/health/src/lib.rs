@@ -29,6 +29,6 @@ pub mod transaction;
 
 pub use cause::{
     AFTER_LOSS, AFTER_REFUSAL, Case, CaseSize, Cause, Command, CommandKind, DoctorCheck, ExplainsLag,
-    FAILURE_PAUSE_MAX, LARGER_BUDGET, Named, Severity, Stage, Successor, shortened,
+    FAILURE_PAUSE_MAX, FormerCode, LARGER_BUDGET, Named, Severity, Stage, Successor, shortened,
 };
 pub use importance::{Weight, by_importance};

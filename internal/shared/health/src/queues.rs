@@ -5,8 +5,8 @@ use std::{collections::BTreeSet, sync::Arc};
 use thiserror::Error;
 
 pub use crate::catalogue::{
-    DEAD_LETTERS_BLOCKED, QUEUE_FAILING, QUEUE_MEMORY, QUEUE_OVERSIZED, QUEUE_PAUSED, QUEUE_SPACE,
-    QUEUE_STALLED, SCHEDULE_BLOCKED,
+    DEAD_LETTERS_BLOCKED, QUEUE_FAILING, QUEUE_OVERSIZED, QUEUE_PAUSED, QUEUE_SPACE, QUEUE_STALLED,
+    SCHEDULE_BLOCKED,
 };
 
 const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";

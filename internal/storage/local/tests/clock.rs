@@ -22,11 +22,9 @@ fn open(dir: &Path, years_ahead: i64) -> LocalStorage {
 
 async fn check(dir: &Path, years_ahead: i64) {
     let store = open(dir, years_ahead);
-    let cases = |code| store.conditions().unwrap().cases(code).len();
-    assert_eq!(
-        [cases("clock-ahead"), cases("clock-behind")],
-        [years_ahead > 0, years_ahead < 0].map(usize::from)
-    );
+    let wrong = store.conditions().unwrap().cases("clock-wrong");
+    let cases = |subject: &str| wrong.iter().filter(|it| it.subject == subject).count();
+    assert_eq!([cases("ahead"), cases("behind")], [years_ahead > 0, years_ahead < 0].map(usize::from));
     assert!((store.leader_epoch().0 - lowest_epoch(SystemClock::new().wall())).abs() < 600);
     store.close().await.unwrap();
 }

@@ -3,14 +3,14 @@
 use std::{collections::BTreeSet, sync::atomic::Ordering};
 
 use ottla_health::{
-    queues::QUEUE_MEMORY,
+    catalogue::{MEMORY_SHORT, SUBJECT_GROUPS, SUBJECT_QUEUES, SUBJECT_SCHEMAS},
     transaction::{AGE_MAX, TRANSACTION_LONG, excessive_age},
 };
 use ottla_storage::conditions::{Case, Named};
 
 use super::{
     Monitor,
-    causes::{DURABILITY, GROUP_MEMORY, LIMITED_PRODUCER, MERGING_BEHIND, OUT_OF_TOUCH, SCHEMA_MEMORY},
+    causes::{DURABILITY, LIMITED_PRODUCER, MERGING_BEHIND, OUT_OF_TOUCH},
 };
 use crate::settings::Durability;
 
@@ -43,14 +43,16 @@ fn memory(monitor: &Monitor) {
     let settings = monitor.env.settings();
     let registry = monitor.registry.size();
     let groups = monitor.env.metrics.group_bytes.get().map_or(0, |it| it.load(Ordering::Relaxed));
-    for (cause, is_short, bytes) in [
-        (&GROUP_MEMORY, is_almost_full(groups, settings.memory.groups), groups),
-        (&QUEUE_MEMORY, monitor.queues.is_memory_almost_full(), monitor.queues.memory().used()),
-        (&SCHEMA_MEMORY, registry.is_almost_full, registry.bytes),
-    ] {
-        let case = || Case::of_broker(&format_args!("{} KiB are in use", bytes >> 10));
-        monitor.set_case(cause, is_short.then(case));
-    }
+    let uses = [
+        (SUBJECT_GROUPS, is_almost_full(groups, settings.memory.groups), groups),
+        (SUBJECT_QUEUES, monitor.queues.is_memory_almost_full(), monitor.queues.memory().used()),
+        (SUBJECT_SCHEMAS, registry.is_almost_full, registry.bytes),
+    ];
+    let cases = uses
+        .into_iter()
+        .filter(|(_, is_short, _)| *is_short)
+        .map(|(subject, _, bytes)| Case::new(subject, &format_args!("{} KiB are in use", bytes >> 10)));
+    monitor.env.conditions.set(&MEMORY_SHORT, cases.collect());
 }
 
 fn long_transaction(monitor: &Monitor) -> Option<Case> {

@@ -98,7 +98,7 @@ fn groups_near_their_memory_limit_are_a_condition_until_members_leave() {
     let broker = broker_with(SMALL);
     let mut client = broker.client();
     let mut leaves = Vec::new();
-    while broker.measured("group-memory").is_empty() {
+    while !broker.measured("memory-short").iter().any(|it| it.starts_with("groups: ")) {
         assert!(leaves.len() < 100, "the members take more than the limit");
         let join = large(&format!("group-{}", leaves.len()), MIB / 8);
         let member_id = client.call(3, &join).member_id;
@@ -106,7 +106,7 @@ fn groups_near_their_memory_limit_are_a_condition_until_members_leave() {
     }
     assert!(broker.groups().memory_bytes() > 5 * MIB);
     leaves.iter().for_each(|leave| drop(client.call(1, leave)));
-    assert!(eventually(|| broker.measured("group-memory").is_empty()));
+    assert!(eventually(|| broker.measured("memory-short").is_empty()));
 }
 
 #[test]

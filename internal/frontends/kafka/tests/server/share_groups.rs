@@ -437,10 +437,10 @@ fn only_small_windows_take_the_last_quarter_of_the_memory() {
     // These are two batches of three records, and a part of the third.
     assert_eq!(member.take(500), [(0, 105, 1)]);
     assert_eq!(member.take_now(), []);
-    assert_eq!(broker.measured("queue-memory").len(), 1);
+    assert!(matches!(&broker.measured("memory-short")[..], [case] if case.starts_with("queues: ")));
     drop(taken);
     assert_eq!(member.take(500), [(106, 499, 1)]);
-    assert_eq!(broker.measured("queue-memory"), [""; 0]);
+    assert_eq!(broker.measured("memory-short"), [""; 0]);
 }
 
 #[test]

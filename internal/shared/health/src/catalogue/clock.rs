@@ -2,9 +2,9 @@
 
 use super::*;
 
-const CORRECT_CLOCK: &str = "Correct a wrong clock. Confirm only a right one, with `ottla config set --all-brokers \
-                             clock.confirmed.at=$(date +%s)`, because the broker then deletes all data that is too old \
-                             by it. This shows the time on the broker's machine:";
+// The subjects of `CLOCK_WRONG`.
+pub const SUBJECT_AHEAD: &str = "ahead";
+pub const SUBJECT_BEHIND: &str = "behind";
 
 rows! {
     CLOCK_JUMPED {
@@ -20,33 +20,26 @@ rows! {
         found_after_start: false,
         command: Command::local("date -u"),
     }
-    CLOCK_AHEAD {
-        code: "clock-ahead",
+    CLOCK_WRONG {
+        code: "clock-wrong",
         severity: Warning,
-        meaning: "the clock has jumped by more than 400 days, or by more than an hour while producers send the earlier \
-                  time",
-        what: "The broker's clock seems to be ahead.",
-        why: "The jump deletes nothing. But records with timestamps of this clock stay too long, scheduled records \
-              come early, and tokens seem expired.",
-        fix: CORRECT_CLOCK,
+        meaning: "the subject `ahead`: the clock has jumped by more than 400 days, or by more than an hour while \
+                  producers send the earlier time. The subject `behind`: the clock is more than an hour before the \
+                  last known time. That lasts up to an hour, unless the clock was over a day behind at the start",
+        what: "The broker's clock seems to be wrong.",
+        why: "The jump deletes nothing. But the broker may refuse records and tokens, scheduled records come early or \
+              late, and records with a timestamp in the future stay too long.",
+        fix: "Correct a wrong clock. Confirm only a right one, with `ottla config set --all-brokers \
+              clock.confirmed.at=$(date +%s)`, because the broker then deletes all data that is too old by it. This \
+              shows the time on the broker's machine:",
         found_after_start: false,
         command: Command::local("date -u"),
         // The broker comes to accept a clock that has jumped, even if it is wrong.
         may_end_unfixed: true,
-    }
-    CLOCK_BEHIND {
-        code: "clock-behind",
-        severity: Warning,
-        meaning: "the clock is more than an hour before the last known time. It lasts up to an hour, unless the clock \
-                  was over a day behind at the start",
-        what: "The broker's clock seems to be behind.",
-        why: "The broker may refuse records and tokens because their times are in its future. Scheduled records come \
-              late. If the stored time is the wrong one, the broker gives new records timestamps in the future.",
-        fix: CORRECT_CLOCK,
-        found_after_start: false,
-        command: Command::local("date -u"),
-        // The broker comes to accept a clock that has jumped, even if it is wrong.
-        may_end_unfixed: true,
+        former_codes: &[
+            FormerCode { code: "clock-ahead", subject_prefix: SUBJECT_AHEAD },
+            FormerCode { code: "clock-behind", subject_prefix: SUBJECT_BEHIND },
+        ],
     }
     CLOCK_DIFFERS {
         code: "clock-differs",

@@ -2,6 +2,9 @@
 
 use super::*;
 
+/// Comes before the file in a subject of [`FILE_UNREADABLE`], if the broker has failed to sort its records.
+pub const SUBJECT_UNSORTED: &str = "unsorted records in ";
+
 rows! {
     STORAGE_DAMAGED {
         code: "storage-damaged",
@@ -214,29 +217,22 @@ rows! {
         ends_after: AFTER_LOSS,
         doctor_check: Some(DoctorCheck::Disks),
     }
-    STORAGE_CANNOT_SORT {
-        code: "storage-cannot-sort",
+    FILE_UNREADABLE {
+        code: "file-unreadable",
         severity: Problem,
-        meaning: "the broker cannot read [unsorted records](../internals/unsorted.md#damage) to move them into \
-                  segments",
-        what: "The broker cannot read records that it must move from the write-ahead log into segments.",
-        why: "Their consumers get errors, and the write-ahead log grows. Records in a missing file or in bad blocks \
-              count as damaged after ten minutes.",
+        meaning: "reading a file fails for another reason than damage, or the broker cannot read [unsorted \
+                  records](../internals/unsorted.md#damage) to move them into segments",
+        what: "The broker cannot read a file.",
+        why: "Clients that need the file get errors, and damage in it stays unnoticed. If it has unsorted records, the \
+              write-ahead log grows, and those in a missing file or in bad blocks count as damaged after ten minutes.",
         fix: "Remove the cause of the error, or put the file back. All files must belong to the broker's user:",
         found_after_start: false,
         command: Command::on_data_dir("ls -lR"),
         doctor_check: Some(DoctorCheck::Disks),
-    }
-    STORAGE_UNREADABLE {
-        code: "storage-unreadable",
-        severity: Problem,
-        meaning: "reading a file fails for another reason than damage",
-        what: "The broker cannot read a file.",
-        why: "Clients that need the file get errors, and damage in it stays unnoticed.",
-        fix: "Remove the cause of the error. All files must belong to the broker's user:",
-        found_after_start: false,
-        command: Command::on_data_dir("ls -lR"),
-        doctor_check: Some(DoctorCheck::Disks),
+        former_codes: &[
+            FormerCode { code: "storage-unreadable", subject_prefix: "" },
+            FormerCode { code: "storage-cannot-sort", subject_prefix: SUBJECT_UNSORTED },
+        ],
     }
     STORAGE_LOST_UNSYNCED_RECORDS {
         code: "storage-lost-unsynced-records",

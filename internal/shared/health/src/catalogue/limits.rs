@@ -2,37 +2,28 @@
 
 use super::*;
 
+// The subjects of `MEMORY_SHORT`.
+pub const SUBJECT_GROUPS: &str = "groups";
+pub const SUBJECT_QUEUES: &str = "queues";
+pub const SUBJECT_SCHEMAS: &str = "schemas";
+
 rows! {
-    GROUP_MEMORY {
-        code: "group-memory",
+    MEMORY_SHORT {
+        code: "memory-short",
         severity: Warning,
-        meaning: "groups use over 90 % of their memory",
-        what: "Groups have almost used up their memory.",
-        why: "At the limit, new members cannot join.",
-        fix: "Restart the broker with a larger budget:",
+        meaning: "`groups` or the index of `schemas` use over 90 % of their memory, or `queues` over 70 %. The subject \
+                  tells which",
+        what: "A share of the memory budget is almost used up.",
+        why: "At the limit, groups take no new members, further partitions of queues deliver nothing, or the registry \
+              refuses new schemas.",
+        fix: "For schemas, you can delete subjects permanently. Otherwise restart the broker with a larger budget:",
         found_after_start: false,
         command: LARGER_BUDGET,
-    }
-    SCHEMA_MEMORY {
-        code: "schema-memory",
-        severity: Warning,
-        meaning: "the index of the schema registry is over 90 % full",
-        what: "The schema registry has almost used up its memory.",
-        why: "At the limit, it refuses new schemas.",
-        fix: "Delete subjects permanently, or restart the broker with a larger budget:",
-        found_after_start: false,
-        command: LARGER_BUDGET,
-    }
-    QUEUE_MEMORY {
-        code: "queue-memory",
-        severity: Warning,
-        meaning: "queues use over 70 % of their memory",
-        what: "Queues have used up most of their memory.",
-        why: "At the limit, further partitions deliver nothing until others have finished their backlog.",
-        fix: "Restart the broker with a larger budget:",
-        found_after_start: false,
-        command: LARGER_BUDGET,
-        doctor_check: Some(DoctorCheck::Queues),
+        former_codes: &[
+            FormerCode { code: "group-memory", subject_prefix: SUBJECT_GROUPS },
+            FormerCode { code: "queue-memory", subject_prefix: SUBJECT_QUEUES },
+            FormerCode { code: "schema-memory", subject_prefix: SUBJECT_SCHEMAS },
+        ],
     }
     OPEN_FILES {
         code: "open-files",

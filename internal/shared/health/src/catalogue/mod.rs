@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use crate::{
-    AFTER_LOSS, AFTER_REFUSAL, Cause, Command, DoctorCheck, ExplainsLag, FAILURE_PAUSE_MAX, LARGER_BUDGET,
-    Severity, Stage,
+    AFTER_LOSS, AFTER_REFUSAL, Cause, Command, DoctorCheck, ExplainsLag, FAILURE_PAUSE_MAX, FormerCode,
+    LARGER_BUDGET, Severity, Stage,
     Successor::{AsNote, RepairedBy, ReplacedBy},
 };
 
@@ -34,6 +34,7 @@ macro_rules! rows {
         $(is_cluster_wide: $is_cluster_wide:expr,)?
         $(doctor_check: $doctor_check:expr,)?
         $(judged_by_doctor: $judged_by_doctor:expr,)?
+        $(former_codes: $former_codes:expr,)?
     })*) => {
         $($(#[$doc])* pub static $name: Cause = Cause {
             code: $code,
@@ -54,6 +55,7 @@ macro_rules! rows {
             is_cluster_wide: rows!(@or false $(, $is_cluster_wide)?),
             doctor_check: rows!(@or None $(, $doctor_check)?),
             judged_by_doctor: rows!(@or false $(, $judged_by_doctor)?),
+            former_codes: rows!(@or &[] $(, $former_codes)?),
         };)*
 
         pub(super) static ROWS: &[&Cause] = &[$(&$name),*];
@@ -97,9 +99,9 @@ pub fn all() -> impl Iterator<Item = &'static Cause> + Clone {
     ALL.iter().flat_map(|(_, files)| files.iter().copied().flatten().copied())
 }
 
-/// `None` for a code that this version does not know, such as one from a newer broker.
+/// The row with this code or former code. `None` for a code that this version does not know, such as one from a newer broker.
 pub fn find(code: &str) -> Option<&'static Cause> {
-    all().find(|it| it.code == code)
+    all().find(|it| it.code == code || it.former_codes.iter().any(|former| former.code == code))
 }
 
 #[cfg(test)]
@@ -111,9 +113,21 @@ mod tests {
     #[test]
     fn each_code_has_one_row() {
         let mut seen = BTreeSet::new();
-        for code in all().map(|it| it.code) {
+        let former = all().flat_map(|it| it.former_codes).map(|it| it.code);
+        for code in all().map(|it| it.code).chain(former) {
             assert!(seen.insert(code), "{code}");
         }
+    }
+
+    #[test]
+    fn a_case_of_a_merged_condition_has_one_former_code() {
+        for cause in all() {
+            for FormerCode { code, subject_prefix } in cause.former_codes {
+                assert_eq!(find(code), Some(cause));
+                assert_eq!(cause.former_case(&format!("{subject_prefix}a")), Some((*code, "a")));
+            }
+        }
+        assert_eq!(GROUP_STUCK.former_case("a"), None);
     }
 
     #[test]

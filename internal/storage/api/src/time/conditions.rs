@@ -1,7 +1,7 @@
 //! Raises the conditions of the clock.
 
 use ottla_health::{
-    catalogue::{CLOCK_AHEAD, CLOCK_BEHIND, CLOCK_DIFFERS, CLOCK_JUMPED},
+    catalogue::{CLOCK_DIFFERS, CLOCK_JUMPED, CLOCK_WRONG, SUBJECT_AHEAD, SUBJECT_BEHIND},
     consumers::time_span,
 };
 
@@ -10,13 +10,14 @@ use crate::conditions::{Case, Conditions};
 
 pub(super) fn report(conditions: &Conditions, doubts: &Doubts) {
     let side = if doubts.ahead_of_database > 0 { "ahead" } else { "behind" };
-    for (cause, size, before, after) in [
-        (&CLOCK_JUMPED, doubts.jumped, "the clock is", "after the last known time"),
-        (&CLOCK_AHEAD, doubts.ahead, "it has jumped", "forward"),
-        (&CLOCK_BEHIND, doubts.behind, "it is", "before the last known time"),
-        (&CLOCK_DIFFERS, doubts.ahead_of_database.abs(), "the broker is", side),
-    ] {
-        let detail = format!("{before} {} {after}", time_span(size));
-        conditions.set(cause, Vec::from_iter((size > 0).then(|| Case::of_broker(&detail))));
-    }
+    let case = |subject: &str, size: i64, before: &str, after: &str| {
+        (size > 0).then(|| Case::new(subject, &format_args!("{before} {} {after}", time_span(size))))
+    };
+    let jumped = case("", doubts.jumped, "the clock is", "after the last known time");
+    conditions.set(&CLOCK_JUMPED, Vec::from_iter(jumped));
+    let ahead = case(SUBJECT_AHEAD, doubts.ahead, "it has jumped", "forward");
+    let behind = case(SUBJECT_BEHIND, doubts.behind, "it is", "before the last known time");
+    conditions.set(&CLOCK_WRONG, ahead.into_iter().chain(behind).collect());
+    let differs = case("", doubts.ahead_of_database.abs(), "the broker is", side);
+    conditions.set(&CLOCK_DIFFERS, Vec::from_iter(differs));
 }

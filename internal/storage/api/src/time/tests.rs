@@ -41,9 +41,15 @@ impl Run {
         timestamp < self.judge.now_for_age(Duration::from_millis(retention as u64)).0 - retention
     }
 
+    /// The open cases, each as `CODE` or `CODE:SUBJECT`.
     fn codes(&self) -> String {
-        let open = self.judge.conditions.all().into_iter().filter(|it| !it.cases.is_empty());
-        Vec::from_iter(open.map(|it| it.cause.code)).join(" ")
+        let mut codes = Vec::new();
+        for condition in self.judge.conditions.all() {
+            let named =
+                |subject| format!("{}:{subject}", condition.cause.code).trim_end_matches(':').to_owned();
+            codes.extend(condition.cases.iter().map(|open| named(&open.case.subject)));
+        }
+        codes.join(" ")
     }
 }
 
@@ -55,7 +61,7 @@ fn a_boot_far_ahead_ages_nothing_until_the_clock_is_back() {
     let right = TimestampMs(BEGIN + DAY);
     assert_eq!(
         (run.deletes(BEGIN, WEEK), &*run.codes(), judge.is_confirmed()),
-        (false, "clock-ahead", false)
+        (false, "clock-wrong:ahead", false)
     );
     assert_eq!([judge.now_for_numbers(), judge.now_for_all_deadlines()], [right; 2]);
     assert_eq!(judge.now_for_deadline(judge.wall()), judge.wall());
@@ -78,7 +84,7 @@ fn producers_with_the_right_time_keep_their_records() {
             run.pass(DAY - HOUR);
             let right = BEGIN + day * DAY - HOUR;
             run.judge.note_appended(TimestampMs(right));
-            assert_eq!(run.codes(), "clock-ahead");
+            assert_eq!(run.codes(), "clock-wrong:ahead");
             run.pass(HOUR);
             assert!(!run.deletes(right, HOUR) && run.deletes(right - 1, HOUR));
         }
@@ -89,7 +95,7 @@ fn producers_with_the_right_time_keep_their_records() {
 fn a_producer_shows_that_a_usual_downtime_was_a_wrong_clock() {
     for (downtime, ahead) in [(0, 3 * DAY), (2 * DAY, 9 * HOUR)] {
         let run = Run::at(BEGIN).restart(downtime + ahead).restart(0);
-        for expected in ["", "clock-ahead"] {
+        for expected in ["", "clock-wrong:ahead"] {
             let right = run.clock.wall().0 - ahead;
             run.judge.note_appended(TimestampMs(right));
             assert_eq!(run.codes(), expected);
@@ -135,7 +141,7 @@ fn downtime_needs_no_operator() {
 fn only_the_kernel_and_the_operator_make_a_long_downtime_count() {
     let run = Run::at(BEGIN).restart(DECADE);
     run.judge.note_operator(TimestampMs(BEGIN));
-    assert_eq!(run.codes(), "clock-ahead");
+    assert_eq!(run.codes(), "clock-wrong:ahead");
     run.judge.note_remote(run.clock.wall());
     assert_eq!((run.deletes(BEGIN, WEEK), &*run.codes()), (false, ""));
     run.judge.note_operator(run.clock.wall());
@@ -151,9 +157,9 @@ fn only_the_kernel_and_the_operator_make_a_long_downtime_count() {
 fn timestamps_of_a_clock_that_was_behind_survive_its_correction() {
     let set_back = Run::at(BEGIN);
     set_back.set(-30 * DAY);
-    assert_eq!(set_back.codes(), "clock-behind");
+    assert_eq!(set_back.codes(), "clock-wrong:behind");
     let booted = Run::at(BEGIN - 30 * DAY).restart(30 * DAY - BEGIN).restart(0);
-    assert_eq!((booted.judge.wall().0, &*booted.codes()), (BEGIN - 30 * DAY, "clock-behind"));
+    assert_eq!((booted.judge.wall().0, &*booted.codes()), (BEGIN - 30 * DAY, "clock-wrong:behind"));
     for run in [Run::at(0), set_back, booted] {
         let stamp = run.judge.wall().0;
         let step = BEGIN - run.clock.wall().0;
@@ -193,7 +199,7 @@ fn records_of_a_producer_with_the_ignored_clock_survive_its_correction() {
 #[test]
 fn old_records_after_a_downtime_cause_a_warning_only_if_they_keep_coming() {
     let run = Run::at(BEGIN).restart(5 * DAY);
-    for expected in ["clock-jumped", "clock-ahead"] {
+    for expected in ["clock-jumped", "clock-wrong:ahead"] {
         run.judge.note_appended(TimestampMs(BEGIN + 3 * DAY));
         assert_eq!(run.codes(), expected);
         run.pass(2 * HOUR);

@@ -3,7 +3,10 @@
 use std::{collections::BTreeMap, io, time::Duration};
 
 use ottla_records::{LogId, Offset};
-use ottla_storage::conditions::{Case, Conditions, catalogue::STORAGE_CANNOT_SORT};
+use ottla_storage::conditions::{
+    Case, Conditions,
+    catalogue::{FILE_UNREADABLE, SUBJECT_UNSORTED},
+};
 use ottla_storage_files::disk::RemoteError;
 use parking_lot::Mutex;
 
@@ -44,7 +47,8 @@ impl ReadFailures {
         let same = failures.get(&log).filter(|it| (it.offset, it.is_loss) == (offset, is_loss));
         let (since, attempts) = same.map_or((now, 1), |it| (it.since, it.attempts + 1));
         let retry_at = now + PAUSE_MAX.min(Duration::from_secs(2_u64.saturating_pow(attempts - 1)));
-        let case = (!RemoteError::is_not_local(&why.error)).then(|| Case::new(&why.file, &why.error));
+        let case = (!RemoteError::is_not_local(&why.error))
+            .then(|| Case::new(&format!("{SUBJECT_UNSORTED}{}", why.file), &why.error));
         failures.insert(log, ReadFailure { offset, is_loss, case, since, attempts, retry_at });
         is_loss && attempts >= ATTEMPTS_MIN && now >= since + LOST_AFTER
     }
@@ -61,12 +65,11 @@ impl ReadFailures {
             return;
         }
         failures.retain(|log, failure| next_to_flush(*log) == Some(failure.offset));
-        let mut cases = Vec::<Case>::new();
-        for case in failures.values().flat_map(|failure| &failure.case) {
-            if cases.iter().all(|other| other.subject != case.subject) {
-                cases.push(case.clone());
-            }
-        }
-        conditions.set(&STORAGE_CANNOT_SORT, cases);
+        let cases = || failures.values().flat_map(|failure| &failure.case);
+        // The other cases are the scrubber's.
+        conditions.retain(&FILE_UNREADABLE, &|open| {
+            !open.subject.starts_with(SUBJECT_UNSORTED) || cases().any(|it| it.subject == open.subject)
+        });
+        cases().for_each(|case| conditions.raise(&FILE_UNREADABLE, case.clone()));
     }
 }

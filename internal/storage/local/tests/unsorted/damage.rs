@@ -118,7 +118,8 @@ fn listed(store: &Store) -> Vec<String> {
 }
 
 fn unsortable(store: &Store) -> Vec<String> {
-    store.store.conditions().cases("storage-cannot-sort").iter().map(|it| it.subject.to_string()).collect()
+    let cases = store.store.conditions().cases("file-unreadable");
+    cases.iter().filter_map(|it| it.subject.strip_prefix("unsorted records in ")).map(String::from).collect()
 }
 
 /// All records are sorted, and only the victim is damaged.

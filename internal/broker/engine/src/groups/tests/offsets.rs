@@ -216,7 +216,7 @@ async fn offsets_from_before_a_correction_of_the_clock_survive_its_confirmation(
             .alter_broker(Brokers::All, SettingChanges::Some(vec![change]), false)
             .await
             .unwrap();
-        assert_eq!(fixture.broker.conditions().cases("clock-ahead").len(), cases);
+        assert_eq!(fixture.broker.conditions().cases("clock-wrong").len(), cases);
         crate::groups::expiry::sweep(&fixture.groups).await.unwrap();
         assert_eq!(fixture.committed(0).await, Some(1));
     }
