@@ -12,7 +12,7 @@ use std::{
 };
 
 use ottla_health::catalogue::{BACKUP_OFF, BACKUP_ON_SAME_DISK};
-use ottla_http::{HttpServer, StartDelay};
+use ottla_http::StartDelay;
 use ottla_storage::{
     Disk, Objects, bucket_folder,
     conditions::{Case, Conditions},
@@ -35,6 +35,7 @@ use crate::{
         bucket::{KEY_FILE, URL},
         cluster::BUCKET,
     },
+    monitor::MonitorHost,
     secured_data,
 };
 
@@ -123,7 +124,7 @@ pub(crate) async fn open(
     authenticates: bool,
     environment: Environment,
     options: &Options,
-    http: Option<&HttpServer>,
+    monitor: &MonitorHost,
 ) -> Result<(LocalStorage, Arc<Copier>), Error> {
     let settings = &config.settings.bucket;
     if settings.restores && matches!(claims::bucket_of(&*environment.disk, &config.data), Ok(Some(_))) {
@@ -168,7 +169,7 @@ pub(crate) async fn open(
     // The wait may never end, so the caller must be able to give it up.
     let mut waiting = CancelOnDrop(Some(bucket));
     let mut opening = spawn_blocking(move || log_during(&progress, open));
-    let report = |wait: Option<Wait>| http.iter().for_each(|http| http.starting(wait.clone().map(delay)));
+    let report = |wait: Option<Wait>| monitor.starting(wait.map(delay));
     let opened = loop {
         tokio::select! {
             opened = &mut opening => break opened,

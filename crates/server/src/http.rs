@@ -1,4 +1,4 @@
-//! Starts the HTTP server from the settings.
+//! Starts the HTTP server from the settings, or else a thread for the monitor alone.
 
 use std::{
     io,
@@ -8,9 +8,9 @@ use std::{
 };
 
 use ottla_http::{
-    Access, AlertConfig, Bootstrap, CertificateSource, HttpConfig, HttpServer, Port, RemoteAccess,
-    TokenChecks,
+    Access, Bootstrap, CertificateSource, HttpConfig, HttpServer, Port, RemoteAccess, TokenChecks,
 };
+use ottla_monitor::AlertConfig;
 use ottla_storage::conditions::{Case, Conditions};
 use tokio::time::sleep;
 
@@ -24,6 +24,7 @@ use crate::{
     },
     listen::{bind_first, dialled},
     listener_security::requires_certificate_with_sasl,
+    monitor::MonitorHost,
 };
 
 const BIND_INTERVAL: Duration = Duration::from_secs(3);
@@ -49,7 +50,7 @@ pub(crate) fn start(
     authenticates: bool,
     files: usize,
     conditions: &Conditions,
-) -> Result<(Option<HttpServer>, Http), Error> {
+) -> Result<(MonitorHost, Http), Error> {
     let settings = &config.settings.http;
     let own_rule = |name| config.settings.given(name).map(|it| remote_access(&it.to_string()));
     let access = Access {
@@ -104,8 +105,8 @@ pub(crate) fn start(
     }
     // In a cluster, the thread also answers the other brokers. A cluster in memory has only a bucket.
     let is_in_cluster = config.settings.cluster.bucket.is_some() || crate::cluster::is_configured(config)?;
-    if bound.is_empty() && !is_in_cluster && !is_late && !alerts.is_on() {
-        return Ok((None, http));
+    if bound.is_empty() && !is_in_cluster && !is_late {
+        return Ok((MonitorHost::without_http(alerts).map_err(Error::System)?, http));
     }
     // Browsers rarely have certificates, so a listener that requires none is the first choice.
     let secured = listeners
@@ -125,7 +126,7 @@ pub(crate) fn start(
     if is_late {
         server.listen_later(Box::pin(bind_when_present(main, conditions.clone())));
     }
-    Ok((Some(server), http))
+    Ok((MonitorHost::Http(server), http))
 }
 
 fn alerts(config: &Config, command_flags: String) -> Result<AlertConfig, ConfigError> {

@@ -39,6 +39,7 @@
 // - A start goes through `builder` and `server`. `running` has the order of a start and of a shutdown.
 // - `config` reads files, flags and variables, and fits the budget into the host's limits.
 // - `storage`, `bucket`, `cluster`, `listen`, `http` and `mqtt` each start one part. `temporary` runs brokers for tests.
+// - `monitor` reaches the monitor, on the thread of HTTP or on its own.
 // - `listener_security`, `certificates`, `cluster_certificate`, `renewal` and `tokens` secure the listeners. `secured_data` refuses an open
 //   start.
 
@@ -70,6 +71,7 @@ pub mod listen;
 #[doc(hidden)]
 pub mod listener_security;
 mod measured;
+mod monitor;
 mod mqtt;
 mod parts;
 #[doc(hidden)]

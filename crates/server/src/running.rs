@@ -15,8 +15,8 @@ use ottla_engine::{
     ADMIN_PASSWORD, Broker, LossyRestore, StartError,
     groups::{GroupSettings, Groups, Owner},
 };
-use ottla_http::{HttpServer, StopCause};
 use ottla_kafka::{EMBEDDED_PROTOCOL, Identity, Listener, ServerConfig, subscription_topics};
+use ottla_monitor::StopCause;
 use ottla_mqtt::{Handover, Mqtt, MqttConfig};
 use ottla_network::{ContainerName, Network, NetworkConfig, runtime::RuntimeThread};
 use ottla_storage::{Clock, Random, Storage, SystemClock, SystemRandom, conditions::Conditions};
@@ -31,6 +31,7 @@ use crate::{
     config::Config,
     declared_topics,
     http::{self, Http},
+    monitor::MonitorHost,
     parts::EarlyListeners,
     renewal, restored, secured_data,
     storage::{OTHER_FILES, Opened, Wanted},
@@ -52,7 +53,8 @@ pub struct Description {
 /// The parts that have started. [`stop`](Self::stop) ends them, also after a start that has failed halfway.
 #[derive(Default)]
 pub(crate) struct Running {
-    http: Option<HttpServer>,
+    /// With the HTTP server, if there is one.
+    monitor: Option<MonitorHost>,
     cluster_thread: Option<RuntimeThread>,
     storage: Option<Arc<dyn Storage>>,
     copier: Option<Arc<Copier>>,
@@ -108,12 +110,11 @@ impl Running {
         // HTTP answers probes while the storage recovers.
         let files =
             getrlimit(Resource::Nofile).current.and_then(|it| it.try_into().ok()).unwrap_or(usize::MAX);
-        let http;
-        (self.http, http) = http::start(&config, &kafka, authenticates, files, &conditions)?;
+        let (monitor, http) = http::start(&config, &kafka, authenticates, files, &conditions)?;
+        let monitor = &*self.monitor.insert(monitor);
 
-        let Opened { storage, kept, files: storage_files, thread, copier } = wanted
-            .open(&mut config, files, clock.clone(), random.clone(), faults, self.http.as_ref())
-            .await?;
+        let Opened { storage, kept, files: storage_files, thread, copier } =
+            wanted.open(&mut config, files, clock.clone(), random.clone(), faults, monitor).await?;
         let storage = Arc::<dyn Storage>::from(storage);
         self.storage = Some(storage.clone());
         self.cluster_thread = thread;
@@ -213,15 +214,15 @@ impl Running {
         self.measuring = Some(tokio::spawn(async { tokio::join!(measuring, watching).0 }));
         self.broker = Some(broker.clone());
         self.network = Some(network.start().map_err(Error::System)?);
-        self.http.iter().for_each(|http| http.ready(&broker, &groups, &passwords, &limits));
+        monitor.ready(&broker, &groups, &passwords, &limits);
         Ok((broker, groups, Description { config, kafka, mqtt, http, kept }))
     }
 
     /// Ends a start that has failed, with an alert if another broker has the bucket.
     pub(crate) async fn abandon(self, error: &Error, fault: Option<String>) {
         let why = bucket::is_lost(error).then(|| error.to_string()).or(fault.filter(|_| self.is_replaced()));
-        if let (Some(http), Some(why)) = (&self.http, why) {
-            http.stopping(Some(StopCause { why, without_bucket: Some(self.data.clone()) }));
+        if let (Some(monitor), Some(why)) = (&self.monitor, why) {
+            monitor.stopping(Some(StopCause { why, without_bucket: Some(self.data.clone()) }));
         }
         let _ = self.stop(None).await;
     }
@@ -235,7 +236,7 @@ impl Running {
     pub(crate) async fn stop(self, fault: Option<String>) -> Result<(), Error> {
         let without_bucket = self.is_replaced().then(|| self.data.clone());
         let Self {
-            http,
+            monitor,
             cluster_thread,
             storage,
             copier,
@@ -250,8 +251,8 @@ impl Running {
         } = self;
         let cluster = storage.as_ref().and_then(|storage| storage.cluster());
         measuring.iter().chain(&address_tests).for_each(JoinHandle::abort);
-        if let Some(http) = &http {
-            http.stopping(fault.clone().map(|why| StopCause { why, without_bucket }));
+        if let Some(monitor) = &monitor {
+            monitor.stopping(fault.clone().map(|why| StopCause { why, without_bucket }));
         }
         mqtt.prepare().await;
         if let Some(broker) = broker {
@@ -264,7 +265,7 @@ impl Running {
         // Pending requests may wait for a group. So the owner of the groups runs until the network has shut down.
         let servers = spawn_blocking(move || {
             network.into_iter().for_each(ottla_network::Server::shutdown);
-            http.into_iter().for_each(HttpServer::shutdown);
+            monitor.into_iter().for_each(MonitorHost::shutdown);
         });
         for task in [servers].into_iter().chain(group_owner) {
             if let Err(error) = task.await {

@@ -3,14 +3,13 @@
 use std::{fs, net::SocketAddr, num::NonZeroUsize, sync::Arc};
 
 use ottla_engine::settings::Durability;
-use ottla_http::HttpServer;
 use ottla_network::runtime::RuntimeThread;
 use ottla_storage::{Clock, Node, Random, Storage};
 use ottla_storage_bucket::{Bucket, Copier, moved};
 use ottla_storage_local::{Environment, LocalStorage, Options, RealDisk};
 use ottla_storage_sim::SimHost;
 
-use crate::{Error, Secured, bucket, cluster, config::Config, restored};
+use crate::{Error, Secured, bucket, cluster, config::Config, monitor::MonitorHost, restored};
 
 /// The maximum number of segment files to keep open, even if the system allows more.
 const OPEN_FILES_MAX: usize = 16_384;
@@ -78,7 +77,7 @@ impl Wanted {
     }
 
     /// `files` is the process's limit of open files. `faults` gets the reason if the storage cannot go on.
-    /// `http` learns why the start waits.
+    /// `monitor` learns why the start waits.
     pub(crate) async fn open(
         self,
         config: &mut Config,
@@ -86,7 +85,7 @@ impl Wanted {
         clock: Arc<dyn Clock>,
         random: Arc<dyn Random>,
         faults: Arc<dyn Fn(&str) + Send + Sync>,
-        http: Option<&HttpServer>,
+        monitor: &MonitorHost,
     ) -> Result<Opened, Error> {
         Ok(match self {
             Self::Given(storage) => {
@@ -120,9 +119,11 @@ impl Wanted {
                 let disk = Arc::new(disk);
                 let environment = Environment { disk: disk.clone(), clock, random, faults };
                 let opened = match bucket {
-                    Some(bucket) => bucket::open(config, bucket, authenticates, environment, &options, http)
-                        .await
-                        .map(|(storage, copier)| (storage, Some(copier))),
+                    Some(bucket) => {
+                        bucket::open(config, bucket, authenticates, environment, &options, monitor)
+                            .await
+                            .map(|(storage, copier)| (storage, Some(copier)))
+                    }
                     None => LocalStorage::open(environment, &config.data, &options)
                         .map(|storage| (storage, None))
                         .map_err(Error::Open),

@@ -19,6 +19,7 @@ mod hostile_peers;
 mod lost_disk;
 #[cfg(target_os = "linux")]
 mod memory_limits;
+mod monitor;
 mod mqtt;
 mod mqtt_devices;
 mod ordinary_use;

@@ -456,7 +456,7 @@ impl Layered {
         let config = Config { references, ..config };
         bucket::check(&config)?;
         mqtt::check_clear_text(&config, machine)?;
-        ottla_http::check_alert_urls(&config.settings)
+        ottla_monitor::check_alert_urls(&config.settings)
             .map_err(|(name, error)| config.fault("", name, error))?;
         Ok(Config { warnings: config.find_warnings(), ..config })
     }

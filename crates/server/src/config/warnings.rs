@@ -129,7 +129,7 @@ fn of_element(name: &str, element: &str) -> Option<String> {
     let has_several = element.contains([';', ' ']);
     let why = match name {
         "super.users" => return of_super_user(element),
-        "alert.ignore" => return ottla_http::fault_of_ignored(element),
+        "alert.ignore" => return ottla_monitor::fault_of_ignored(element),
         "alert.name" if without_secrets(element) != element => {
             "has a URL, which every message shows. If it is the receiver's, give it to alert.url instead"
         }

@@ -7,7 +7,7 @@ use ottla_health::{
     catalogue::{CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRES, OPEN_FILES},
     certificate::judge,
 };
-use ottla_http::{files_max, open_files};
+use ottla_monitor::{files_max, open_files};
 use ottla_outbound::{Expiry, UnixTime};
 use ottla_storage::conditions::{Case, Conditions};
 

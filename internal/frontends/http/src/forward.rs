@@ -3,15 +3,14 @@
 
 use std::time::Duration;
 
+use ottla_monitor::{Answers, PEER_TIMEOUT, other_nodes};
 use ottla_storage::Shard;
 use serde::de::DeserializeOwned;
 
 use crate::{
     cluster::{
-        Answers, PATIENCE,
         calls::{Passed, Question, Scope, ask, ask_each},
-        other_nodes,
-        peers::Peers,
+        owners::Owners,
     },
     reply::{Answer, Error, Reply},
     request::Request,
@@ -22,7 +21,7 @@ pub(crate) const WORK_PATIENCE: Duration = Duration::from_secs(30);
 
 /// The broker that serves a shard, if the request can be passed to it.
 pub(crate) fn owner(request: &Request, shard: Shard) -> Option<i32> {
-    Peers::of(request.broker()).other_leader(shard).filter(|_| request.scope == Scope::Cluster)
+    Owners::of(request.broker()).other_leader(shard).filter(|_| request.scope == Scope::Cluster)
 }
 
 /// Passes on a request that may take long. A broker that hangs does not get it, so the client soon learns that nothing has changed.
@@ -32,18 +31,18 @@ pub(crate) async fn work_at(request: &Request, node: i32) -> Answer {
         true => Error::new(error.status, format!("{}; {outcome}", error.message)),
         false => error,
     };
-    let ping = ask(request.broker(), node, &Question::Ping, PATIENCE);
+    let ping = ask(request.broker(), node, &Question::Ping, PEER_TIMEOUT);
     ping.await.map_err(|error| explained(error, "nothing has changed"))?;
     let answer = pass(request, node, WORK_PATIENCE).await;
     if is_change {
-        request.services.surveys.outdate();
+        request.services.monitor.surveys.outdate();
     }
     answer.map_err(|error| explained(error, "the change may have happened"))
 }
 
 /// Asks all other brokers for their parts of the answer.
 pub(crate) fn parts<T: DeserializeOwned>(request: &Request) -> impl Future<Output = Answers<T>> + use<T> {
-    parts_of(request, &other_nodes(request.broker()), PATIENCE)
+    parts_of(request, &other_nodes(request.broker()), PEER_TIMEOUT)
 }
 
 /// The same for some brokers. A request for one broker's part asks nobody.
@@ -65,11 +64,7 @@ pub(crate) async fn pass(request: &Request, node: i32, patience: Duration) -> An
 
 impl Passed {
     fn question(request: &Request, scope: Scope) -> Question {
-        Question::Request(Self::of(request, scope))
-    }
-
-    fn of(request: &Request, scope: Scope) -> Self {
-        Self {
+        Question::Request(Self {
             method: request.method.into(),
             path: request.path.clone(),
             query: request.query.encoded(),
@@ -79,6 +74,6 @@ impl Passed {
             command_flags: request.command_flags.clone(),
             checks_permissions: request.broker().security().checks_permissions(),
             scope,
-        }
+        })
     }
 }

@@ -1,9 +1,10 @@
 //! The partitions of a topic that a request selects, and those that this broker leads.
 
-use std::{ops::Range, sync::Arc};
+use std::ops::Range;
 
 use ottla_engine::{Broker, Topic};
-use ottla_storage::{Log, LogBounds};
+use ottla_monitor::{known_bounds, led_bounds};
+use ottla_storage::LogBounds;
 
 use crate::reply::Error;
 
@@ -21,16 +22,7 @@ pub(crate) fn readable_bounds(topic: &Topic, partition: usize) -> Option<LogBoun
     known_bounds(&topic.partitions[partition])
 }
 
-/// The bounds of a log, if this broker leads it.
-pub(crate) fn led_bounds(broker: &Broker, log: &Arc<dyn Log>) -> Option<LogBounds> {
-    known_bounds(log).filter(|_| broker.ownership().leads(log))
-}
-
 /// The partitions that this broker leads.
 pub(crate) fn led(broker: &Broker, topic: &Topic) -> Vec<usize> {
     (0..topic.partitions.len()).filter(|it| led_bounds(broker, &topic.partitions[*it]).is_some()).collect()
-}
-
-fn known_bounds(log: &Arc<dyn Log>) -> Option<LogBounds> {
-    Some(log.bounds()).filter(|bounds| bounds.high_watermark.0 >= 0)
 }

@@ -8,6 +8,7 @@ use std::{
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::StatusCode;
+use ottla_monitor::{PEER_TIMEOUT, Share};
 use ottla_storage::{PEER_BYTES_MAX, PeerCall};
 use tokio::{
     sync::{Semaphore, mpsc},
@@ -16,11 +17,9 @@ use tokio::{
 };
 
 use crate::{
-    alerting,
     cluster::{
-        PATIENCE,
         calls::{Passed, Question},
-        leaders, survey,
+        leaders,
     },
     endpoints::Endpoint,
     memory::{UNCOUNTED_BYTES, try_reserve},
@@ -28,7 +27,6 @@ use crate::{
     request::{Caller, Query, Request, parse_json},
     service,
     services::Services,
-    status,
 };
 
 /// How many questions are answered at a time.
@@ -62,16 +60,14 @@ async fn answer(services: &Rc<Services>, question: Question) -> Answer {
     let broker = services.broker();
     // The caller may know a topic or a permission that has not arrived here yet.
     let late = |_| Error::unavailable("the broker has not read the latest changes yet; try again");
-    timeout(PATIENCE, broker.controller().catch_up()).await.map_err(late)??;
-    status::check_cluster(services)?;
+    timeout(PEER_TIMEOUT, broker.controller().catch_up()).await.map_err(late)??;
+    services.monitor.check_cluster()?;
     match question {
         Question::Ping => Reply::of(&()),
-        Question::Survey => Reply::of(&survey::Share::of(broker, &services.lag, &services.rates).await),
+        Question::Survey => Reply::of(&Share::of(&services.monitor).await),
         Question::Partitions(lookups, detail) => Reply::of(&leaders::look(broker, &lookups, &detail).await?),
         Question::Jobs(call) => Reply::of(&services.workers.answer_peer(call).await),
-        Question::Alerts(sender, ledger) => {
-            Reply::of(&alerting::answer_sender(services, sender, ledger).await)
-        }
+        Question::Alerts(sender, sent) => Reply::of(&services.monitor.answer_sender(sender, sent).await),
         Question::HttpWorkers(mut queues) => {
             queues.retain(|it| broker.queues().has_http_workers(it));
             Reply::of(&queues)

@@ -13,7 +13,6 @@ use crate::{
     reply::{Answer, Error, Reply},
     request::Caller,
     services::Services,
-    status,
 };
 
 /// The console uses the second, because browsers send its cookie only to the API.
@@ -37,7 +36,7 @@ pub(crate) async fn await_cluster(services: &Services) -> Result<(), Error> {
     while !services.broker().ownership().is_in_touch() && Instant::now() < deadline {
         sleep(CLUSTER_PAUSE).await;
     }
-    status::check_cluster(services)
+    Ok(services.monitor.check_cluster()?)
 }
 
 pub(crate) async fn answer(services: &Services, caller: &Caller, call: Call) -> Answer {

@@ -13,6 +13,7 @@ use hyper::{
     header::{self, HeaderName, HeaderValue},
 };
 use ottla_budget::Reservation;
+use ottla_monitor::{Missing, Streamed};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
@@ -39,13 +40,8 @@ pub(crate) struct Reply {
 impl Reply {
     pub(crate) fn text(content_type: &'static str, bytes: impl Into<Bytes>) -> Self {
         let content_type = HeaderValue::from_static(content_type);
-        Self {
-            status: StatusCode::OK,
-            content_type,
-            headers: Vec::new(),
-            later: None,
-            body: Body::Whole(Some(bytes.into())),
-        }
+        let body = Body::Whole(Some(bytes.into()));
+        Self { status: StatusCode::OK, content_type, headers: Vec::new(), later: None, body }
     }
 
     /// The response of another server of ours. Its other headers are the same as here.
@@ -57,13 +53,8 @@ impl Reply {
             .into_iter()
             .filter_map(kept)
             .collect();
-        Self {
-            status: response.status(),
-            content_type,
-            headers,
-            later: None,
-            body: Body::Forwarded(response.into_body()),
-        }
+        let status = response.status();
+        Self { status, content_type, headers, later: None, body: Body::Forwarded(response.into_body()) }
     }
 
     pub(crate) fn later(answer: Later) -> Self {
@@ -78,7 +69,15 @@ impl Reply {
         Self::text("application/json", format!("{value}\n"))
     }
 
-    /// The same without a [`Value`], which takes much more memory than its text.
+    /// An object that gets the field `missing` if it has gaps.
+    pub(crate) fn partial(missing: &Missing, mut object: Value) -> Self {
+        if !missing.is_empty() {
+            object["missing"] = json!(missing);
+        }
+        Self::json(&object)
+    }
+
+    /// JSON without a [`Value`], which takes much more memory than its text.
     pub(crate) fn of(value: &impl Serialize) -> Answer {
         Ok(Self::text("application/json", serde_json::to_vec(value).map_err(Error::invalid)?))
     }
@@ -86,13 +85,11 @@ impl Reply {
     /// JSON lines that `write` sends. It runs only while the client reads, and is dropped when the client leaves.
     pub(crate) fn lines<F: Future<Output = ()> + 'static>(write: impl FnOnce(Lines) -> F) -> Self {
         let (sender, lines) = mpsc::channel(1);
-        Self {
-            status: StatusCode::OK,
-            content_type: HeaderValue::from_static("application/jsonl"),
-            headers: Vec::new(),
-            later: None,
-            body: Body::Lines(Some(Box::pin(write(Lines(sender)))), lines),
-        }
+        Self::streamed("application/jsonl", (Box::pin(write(Lines(sender))), lines))
+    }
+
+    pub(crate) fn streamed(content_type: &'static str, (writer, pieces): Streamed) -> Self {
+        Self { body: Body::Lines(Some(writer), pieces), ..Self::text(content_type, "") }
     }
 
     pub(crate) fn with_status(self, status: StatusCode) -> Self {

@@ -1,4 +1,4 @@
-//! The HTTP thread. It starts before the broker and ends after it, so that probes get an answer all the time.
+//! The HTTP thread, which also runs the monitor. It starts before the broker and ends after it, so that probes get an answer all the time.
 
 use std::{
     cell::RefCell,
@@ -12,23 +12,22 @@ use std::{
 };
 
 use ottla_engine::{Broker, groups::Groups, headroom};
+use ottla_monitor::{AlertConfig, Alerts, Monitor, StopCause};
 use ottla_network::{ConnectionLimits, Passwords};
 use ottla_storage::PeerService;
 use tokio::{
     runtime::{Builder, Runtime},
-    sync::{mpsc, watch},
+    sync::mpsc,
     task::{LocalSet, spawn_local, yield_now},
     time::timeout,
 };
 
 use crate::{
-    alerting::{self, StopCause},
-    alerts::{AlertConfig, Alerts},
     bootstrap::Bootstrap,
+    cluster::calls::OtherBrokers,
     connection::{self, Answering, CertificateSource},
     guard::Access,
     login::TokenChecks,
-    observe,
     peer::{Port, Shortage},
     peer_service,
     service::Service,
@@ -179,9 +178,7 @@ async fn run(
     };
     listeners.into_iter().for_each(|(port, listener)| accept(port, listener));
     let mut idle = None;
-    let alerts = Rc::new(Alerts::new(config.alerts));
-    let start_fault = watch::Sender::new(None);
-    spawn_local(alerting::report_blocked_start(alerts.clone(), start_fault.subscribe()));
+    let alerts = Alerts::start(config.alerts);
     while let Some(phase) = phases.recv().await {
         match phase {
             Phase::AwaitingAddress(listener) => {
@@ -190,11 +187,14 @@ async fn run(
             }
             Phase::Starting(delay) => {
                 *service.services.borrow_mut() = Err(delay.as_ref().map_or(STARTING, |it| it.reason));
-                start_fault.send_replace(delay.and_then(|it| it.fault));
+                alerts.note_start_fault(delay.and_then(|it| it.fault));
             }
             Phase::Ready(broker, groups, passwords, limits) => {
-                let services = Services::open(broker, groups, passwords, limits, alerts.clone());
-                start_tasks(&services);
+                let monitor =
+                    Monitor::start(broker.clone(), groups.clone(), alerts.clone(), Some(&OtherBrokers));
+                let calls = broker.ownership().peers().serve(PeerService::Http);
+                let services = Services::open(broker, groups, passwords, limits, monitor);
+                spawn_local(peer_service::serve(Rc::downgrade(&services), calls));
                 idle = Some(services.idle());
                 *service.services.borrow_mut() = Ok(services);
             }
@@ -205,23 +205,14 @@ async fn run(
                     // The shutdown may be next, and closes the connections that have not answered.
                     yield_now().await;
                     if let Some(cause) = fault {
-                        alerting::report_stop(&services, cause).await;
+                        services.monitor.report_stop(cause).await;
                     }
                     services.broker().controller().finish_topic_changes().await;
                 } else if let Some(cause) = fault {
-                    alerting::report_refused_start(&alerts.config, cause).await;
+                    alerts.report_refused_start(cause).await;
                 }
             }
         }
     }
     idle
-}
-
-/// The tasks end when the services are dropped.
-fn start_tasks(services: &Rc<Services>) {
-    spawn_local(observe::sample(Rc::downgrade(services)));
-    let cluster = services.broker().ownership().peers();
-    spawn_local(peer_service::serve(Rc::downgrade(services), cluster.serve(PeerService::Http)));
-    spawn_local(observe::note_departures(Rc::downgrade(services), cluster.changes()));
-    alerting::start(services);
 }

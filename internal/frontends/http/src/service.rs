@@ -8,6 +8,7 @@ use ottla_engine::{
     registry::Call,
     rules::{Operation, ResourceKind},
 };
+use ottla_monitor::PEER_TIMEOUT;
 use ottla_storage::Shard;
 use tokio::time::timeout;
 
@@ -15,9 +16,9 @@ use crate::{
     api::produce::Reporter,
     body::read,
     bootstrap::Bootstrap,
-    cluster::{PATIENCE, calls::Scope},
+    cluster::calls::Scope,
     console,
-    endpoints::{Endpoint, Owner},
+    endpoints::{Endpoint, Kind, Owner},
     error_page, forward,
     guard::{Access, header},
     login::{self, TokenChecks, User},
@@ -27,11 +28,10 @@ use crate::{
     reply::{Answer, Error, Reply, holding},
     request::{Caller, Query, Request},
     services::Services,
-    status,
 };
 
 /// How long the owner may take for a report. It may itself wait for a third broker.
-const REPORT_PATIENCE: Duration = PATIENCE.saturating_add(Duration::from_millis(700));
+const REPORT_PATIENCE: Duration = PEER_TIMEOUT.saturating_add(Duration::from_millis(700));
 /// The longest body without records, in bytes. The HTTP thread parses such a body itself.
 const SMALL_BODY_BYTES: usize = 64 << 10;
 /// About how much memory the registry needs to parse each byte of a schema.
@@ -69,28 +69,12 @@ impl Service {
         let method = if head.method == Method::HEAD { "GET" } else { head.method.as_str() };
         let path = head.uri.path();
         let services = self.services.borrow().clone().map_err(Error::unavailable);
-        let ok = || Reply::text("text/plain", "ok\n");
-        match (path, &services) {
-            ("/healthz", Ok(services)) => return status::check_threads(services).await.map(|()| ok()),
-            // A long recovery is no reason for a restart.
-            ("/healthz", Err(_)) => return Ok(ok()),
-            ("/readyz/mqtt", _) => {
-                let services = services?;
-                services
-                    .broker()
-                    .operator()
-                    .check_mqtt()
-                    .map_err(|why| Error::unavailable(why.to_string()))?;
-                return status::check_network(&services).await.map(|()| ok());
-            }
-            ("/readyz", _) => {
-                let services = services?;
-                status::check_cluster(&services)?;
-                return status::check_network(&services).await.map(|()| ok());
-            }
-            // These show the condition, also on a site that has no probes.
-            ("/metrics" | "/api/v1/findings", Ok(services)) => _ = status::check_network(services).await,
-            _ => {}
+        if matches!(path, "/healthz" | "/readyz" | "/readyz/mqtt") {
+            return probe(path, services).await.map(|()| Reply::text("text/plain", "ok\n"));
+        }
+        // These show the condition, also on a site that has no probes.
+        if let ("/metrics" | "/api/v1/findings", Ok(services)) = (path, &services) {
+            _ = services.monitor.check_network().await;
         }
 
         let needs_user = match self.access.admit(head, peer) {
@@ -141,7 +125,8 @@ impl Service {
         if method != "GET" && head.uri.query().is_some_and(|query| !query.is_empty()) {
             return Err(Error::invalid(format!("{method} takes no parameters in the URL")));
         }
-        let most = if endpoint.takes_records() { services.bodies.large_bytes } else { SMALL_BODY_BYTES };
+        let most =
+            if endpoint.kind == Kind::Produce { services.bodies.large_bytes } else { SMALL_BODY_BYTES };
         let content_type = header(&head.headers, "content-type")
             .and_then(|it| it.split(';').next())
             .unwrap_or_default()
@@ -162,13 +147,13 @@ impl Service {
             body: Bytes::new(),
         };
         // The handler refuses such a user in the format of its endpoint, before it looks at the body.
-        let is_refused = endpoint.takes_records()
+        let is_refused = endpoint.kind == Kind::Produce
             && !request.allows(Operation::Write, ResourceKind::Topic, &request.names[0]);
         let body = read(body, most, (!is_refused).then_some(&request.services.bodies)).await;
         let body = body.map_err(|error| name_slow_storage(request.broker(), error));
         request.body = body.inspect_err(|error| {
             // The other errors mean that the client has left or stalls.
-            if endpoint.takes_records()
+            if endpoint.kind == Kind::Produce
                 && (error.status == StatusCode::PAYLOAD_TOO_LARGE || error.status.is_server_error())
             {
                 Reporter::of(&request).request(error);
@@ -176,8 +161,8 @@ impl Service {
         })?;
         check_not_revoked(user.as_ref())?;
         // As in the Kafka protocol, outdated topics and permissions must not decide a request.
-        if !endpoint.is_report() {
-            status::check_cluster(&request.services)?;
+        if endpoint.kind != Kind::Report {
+            request.services.monitor.check_cluster()?;
             if user.is_some() && request.broker().ownership().may_be_dropped() {
                 return Err(Error::unavailable("the broker's heartbeat is late; try again"));
             }
@@ -186,7 +171,7 @@ impl Service {
         if endpoint.names_topic() && request.broker().topics().named(&request.names[0]).is_none() {
             let _ = timeout(NEW_TOPIC_WAIT_MAX, request.broker().controller().catch_up()).await;
         }
-        let reply = if peer.is_worker() && endpoint.is_for_workers() {
+        let reply = if peer.is_worker() && endpoint.kind == Kind::Jobs {
             as_long_poll(endpoint, request)
         } else {
             run(endpoint, request).await?
@@ -203,7 +188,7 @@ impl Service {
 
 /// Runs an admitted request, from a client or from another broker.
 pub(crate) async fn run(endpoint: &Endpoint, mut request: Request) -> Answer {
-    if endpoint.is_for_workers() {
+    if endpoint.kind == Kind::Jobs {
         // Busy workers must not take the slots of producers and operators.
         return (endpoint.handler)(request).await;
     } else if request.method != "GET" {
@@ -219,6 +204,20 @@ pub(crate) async fn run(endpoint: &Endpoint, mut request: Request) -> Answer {
     let reply = dispatch(endpoint, request).await?;
     let held = reserve_response(broker.memory(), &broker.settings().memory, reply.len())?;
     Ok(reply.holding(held))
+}
+
+async fn probe(path: &str, services: Result<Rc<Services>, Error>) -> Result<(), Error> {
+    if path == "/healthz" {
+        // A long recovery is no reason for a restart.
+        let Ok(services) = services else { return Ok(()) };
+        return Ok(services.monitor.check_threads().await?);
+    }
+    let services = services?;
+    match path {
+        "/readyz/mqtt" => services.broker().operator().check_mqtt().map_err(Error::unavailable)?,
+        _ => services.monitor.check_cluster()?,
+    }
+    Ok(services.monitor.check_network().await?)
 }
 
 /// Frees hyper's buffers also while a worker settles a job, and until its next request. With them, 1,000 busy workers took 39 MiB.
@@ -242,7 +241,7 @@ fn check_not_revoked(user: Option<&User>) -> Result<(), Error> {
 
 /// Runs the handler on the broker that owns the subject of the request.
 async fn dispatch(endpoint: &Endpoint, mut request: Request) -> Answer {
-    let node = match endpoint.owner() {
+    let node = match endpoint.owner {
         Owner::Any => None,
         Owner::Coordinator => forward::owner(&request, Shard::of_name(&request.names[0])),
         Owner::Named => {

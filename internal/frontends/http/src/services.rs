@@ -4,21 +4,11 @@ use std::{rc::Rc, sync::Arc};
 
 use hyper::StatusCode;
 use ottla_engine::{Broker, BrokerHandle, groups::Groups, workers::Workers};
+use ottla_monitor::Monitor;
 use ottla_network::{ConnectionLimits, Passwords};
 use tokio::{sync::Semaphore, task::spawn_local};
 
-use crate::{
-    alerts::Alerts,
-    body::BodyMemory,
-    cluster::survey::{Survey, Surveys},
-    lag::Lag,
-    observed::{Observed, rates::Rates},
-    peer::Peer,
-    reply::Error,
-    searches::Searches,
-    sessions::Sessions,
-    workers,
-};
+use crate::{body::BodyMemory, peer::Peer, reply::Error, searches::Searches, sessions::Sessions, workers};
 
 /// How many changes may run at a time.
 const CHANGES_MAX: usize = 128;
@@ -34,12 +24,7 @@ pub(crate) struct Services {
     pub(crate) changes: Arc<Semaphore>,
     /// The same for the schema registry, whose requests must not take the places of an operator's.
     pub(crate) registrations: Arc<Semaphore>,
-    /// On this broker's partitions.
-    pub(crate) lag: Lag,
-    pub(crate) surveys: Surveys,
-    pub(crate) rates: Rates,
-    pub(crate) observed: Observed,
-    pub(crate) alerts: Rc<Alerts>,
+    pub(crate) monitor: Rc<Monitor>,
     pub(crate) searches: Searches,
     pub(crate) workers: Rc<Workers>,
     /// A worker's answer to a job holds a permit until it is durable.
@@ -55,9 +40,8 @@ impl Services {
         groups: Groups,
         passwords: Arc<Passwords>,
         limits: ConnectionLimits,
-        alerts: Rc<Alerts>,
+        monitor: Rc<Monitor>,
     ) -> Rc<Self> {
-        let [lag, cluster_lag] = [(); 2].map(|()| Lag::new(broker.clone(), groups.clone()));
         let searches = Searches::new(&broker);
         let (handle, advances) = BrokerHandle::open(broker);
         spawn_local(advances.run());
@@ -77,12 +61,8 @@ impl Services {
             sessions: Sessions::default(),
             changes: Arc::new(Semaphore::new(CHANGES_MAX)),
             registrations: Arc::new(Semaphore::new(CHANGES_MAX)),
-            lag,
-            surveys: Surveys::new(cluster_lag),
             searches,
-            rates: Rates::default(),
-            observed: Observed::default(),
-            alerts,
+            monitor,
         })
     }
 
@@ -97,14 +77,10 @@ impl Services {
         Ok(())
     }
 
-    pub(crate) async fn survey(&self) -> Survey {
-        self.surveys.get(self.broker(), &self.lag).await
-    }
-
     /// Makes lists and metrics show a change of groups.
     pub(crate) async fn renew_groups(&self) {
-        self.lag.renew().await;
-        self.surveys.outdate();
+        self.monitor.lag.renew().await;
+        self.monitor.surveys.outdate();
     }
 
     /// Completes when the changes and searches on other threads have ended.

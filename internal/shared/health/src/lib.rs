@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `cause` | describes a kind of fault, and one occurrence of it |
 //! | [`catalogue`] | every condition, with all facts about it |
+//! | `finding` | a case with its advice, as doctor, the console and the alerts report it |
 //! | `importance` | which cases stay when a list is full |
 //! | [`consumers`] | judges groups and queues by their history |
 //! | [`certificate`], [`disk`], [`queues`], [`transaction`] | the rule of each subject |
@@ -19,6 +20,7 @@ pub mod certificate;
 pub mod consumers;
 pub mod deletion;
 pub mod disk;
+mod finding;
 pub mod gaps;
 mod importance;
 pub mod lag;
@@ -31,4 +33,5 @@ pub use cause::{
     AFTER_LOSS, AFTER_REFUSAL, Case, CaseSize, Cause, Command, CommandKind, DoctorCheck, ExplainsLag,
     FAILURE_PAUSE_MAX, FormerCode, LARGER_BUDGET, Named, Severity, Stage, Successor, shortened,
 };
+pub use finding::Finding;
 pub use importance::{Weight, by_importance};

@@ -56,7 +56,7 @@ impl AlertConfig {
     }
 
     /// Whether the broker calls any URL.
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.receiver.is_some() || self.heartbeat.is_some()
     }
 

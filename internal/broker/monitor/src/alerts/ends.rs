@@ -1,8 +1,9 @@
 //! Tells whether a fault is gone when its case has disappeared. It may go on under another code, or nobody may observe it any more.
 
+use ottla_health::Finding;
 use ottla_storage::conditions::fingerprint;
 
-use super::finding::{Finding, Report};
+use super::report::Report;
 
 /// The outcome for a case that a report lacks.
 pub(super) enum Absence<'a> {
@@ -22,7 +23,7 @@ pub(super) enum Absence<'a> {
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Sequel {
+enum Successor {
     Note,
     Replacement,
     Repair,
@@ -34,19 +35,19 @@ const NO_PROGRESS: &[&str] = &["group-stuck", "group-falls-behind"];
 const FULL_DISK: &[&str] = &["disk-full", "inodes-exhausted"];
 
 /// The fault of a subject goes on, or is repaired, if one of the first codes gives way to one of the last.
-const SEQUELS: [(&[&str], Sequel, &[&str]); 12] = [
-    (UNREAD, Sequel::Note, &["group-stopped", "queue-paused"]),
-    (&["queue-failing", "queue-stalled"], Sequel::Note, &["queue-paused"]),
-    (&["queue-dead-letters"], Sequel::Note, &["queue-old-letters"]),
-    (&["records-lost"], Sequel::Note, &["earlier-losses"]),
-    (UNREAD, Sequel::Replacement, &["offsets-expired", "topic-deleted"]),
-    (&["topic-deleted"], Sequel::Repair, &["topic-restored"]),
-    (&["records-at-risk"], Sequel::Replacement, &["records-lost", "earlier-losses"]),
-    (NO_PROGRESS, Sequel::Replacement, NO_PROGRESS),
-    (&["disk-almost-full", "disk-filling", "inodes-low"], Sequel::Replacement, FULL_DISK),
-    (&["certificate-expires"], Sequel::Replacement, &["certificate-expired"]),
-    (&["token-keys-outdated"], Sequel::Replacement, &["token-keys-missing"]),
-    (&["broker-does-not-answer", "broker-withdrawn"], Sequel::Replacement, &["broker-lost"]),
+const SEQUELS: [(&[&str], Successor, &[&str]); 12] = [
+    (UNREAD, Successor::Note, &["group-stopped", "queue-paused"]),
+    (&["queue-failing", "queue-stalled"], Successor::Note, &["queue-paused"]),
+    (&["queue-dead-letters"], Successor::Note, &["queue-old-letters"]),
+    (&["records-lost"], Successor::Note, &["earlier-losses"]),
+    (UNREAD, Successor::Replacement, &["offsets-expired", "topic-deleted"]),
+    (&["topic-deleted"], Successor::Repair, &["topic-restored"]),
+    (&["records-at-risk"], Successor::Replacement, &["records-lost", "earlier-losses"]),
+    (NO_PROGRESS, Successor::Replacement, NO_PROGRESS),
+    (&["disk-almost-full", "disk-filling", "inodes-low"], Successor::Replacement, FULL_DISK),
+    (&["certificate-expires"], Successor::Replacement, &["certificate-expired"]),
+    (&["token-keys-outdated"], Successor::Replacement, &["token-keys-missing"]),
+    (&["broker-does-not-answer", "broker-withdrawn"], Successor::Replacement, &["broker-lost"]),
 ];
 
 /// A broker that has restarted finds these faults again by itself. It finds the others only when the same work fails again.
@@ -93,33 +94,33 @@ const FOUND_AFTER_START: [&str; 39] = [
 ];
 
 /// Whether the sender needs the cases of this code, even if it is a note.
-pub(crate) fn continues_faults(code: &str) -> bool {
+pub(super) fn continues_faults(code: &str) -> bool {
     SEQUELS.iter().any(|(_, _, later)| later.contains(&code))
 }
 
 /// Explains why the report lacks a case. `finding` is its last state.
 pub(super) fn absence<'a>(finding: &Finding, report: &'a Report) -> Absence<'a> {
-    let sequel = |code: &str| {
+    let successor = |code: &str| {
         let mut rows = SEQUELS.iter();
         let row = rows.find(|(first, _, later)| first.contains(&&*finding.code) && later.contains(&code));
-        row.map(|it| it.1).or((code == finding.code).then_some(Sequel::Replacement))
+        row.map(|it| it.1).or((code == finding.code).then_some(Successor::Replacement))
     };
     let others = report.findings.iter().filter(|it| it.code != finding.code).chain(&report.unsent);
-    let mut later = others.filter_map(|it| Some((sequel(&it.code)?, it)));
-    let of_subject = |wanted: Sequel| {
+    let mut later = others.filter_map(|it| Some((successor(&it.code)?, it)));
+    let of_subject = |wanted: Successor| {
         let own = fingerprint(&finding.subject);
         let is_about = |it: &Finding| {
             it.subject == finding.subject
                 || it.fingerprints.iter().any(|(other, _)| *other == own)
                 || FULL_DISK.contains(&&*it.code)
         };
-        later.clone().find(|(sequel, it)| *sequel == wanted && is_about(it)).map(|it| it.1)
+        later.clone().find(|(successor, it)| *successor == wanted && is_about(it)).map(|it| it.1)
     };
     if finding.folded == 0 {
-        match (of_subject(Sequel::Replacement), of_subject(Sequel::Note)) {
+        match (of_subject(Successor::Replacement), of_subject(Successor::Note)) {
             (Some(_), _) => return Absence::Replaced,
             (None, Some(note)) => return Absence::Quiet(note),
-            (None, None) if of_subject(Sequel::Repair).is_some() => return Absence::Repaired,
+            (None, None) if of_subject(Successor::Repair).is_some() => return Absence::Repaired,
             (None, None) => {}
         }
     }
@@ -131,7 +132,7 @@ pub(super) fn absence<'a>(finding: &Finding, report: &'a Report) -> Absence<'a> 
     }
     // Folded cases have no subjects, so any later case may be one of them.
     let may_go_on = (finding.folded > 0 && later.next().is_some())
-        || report.unknown_codes.iter().any(|code| sequel(code).is_some());
+        || report.unknown_codes.iter().any(|code| successor(code).is_some());
     let is_observed = report.runs.iter().any(|&(broker, run)| {
         broker == finding.broker && (run == finding.run || FOUND_AFTER_START.contains(&&*finding.code))
     });
@@ -144,8 +145,8 @@ mod tests {
 
     #[test]
     fn the_tables_name_only_codes_that_exist() {
-        let of_sequels = SEQUELS.iter().flat_map(|(first, _, later)| first.iter().chain(*later));
-        let unknown = Vec::from_iter(of_sequels.chain(&FOUND_AFTER_START).filter(|it| !is_code(it)));
+        let of_successors = SEQUELS.iter().flat_map(|(first, _, later)| first.iter().chain(*later));
+        let unknown = Vec::from_iter(of_successors.chain(&FOUND_AFTER_START).filter(|it| !is_code(it)));
         assert!(unknown.is_empty(), "{unknown:?}");
     }
 }

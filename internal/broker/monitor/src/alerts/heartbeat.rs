@@ -8,18 +8,14 @@ use std::{
 use ottla_storage::conditions::Case;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-use crate::{
-    alerts::{Alerts, Receiver, Refusal},
-    causes::HEARTBEAT_FAILS,
-    services::Services,
-    status,
-};
+use super::{Alerts, Receiver, Refusal};
+use crate::{Monitor, causes::HEARTBEAT_FAILS};
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// A single lost call is no fault.
 const FAILURES_MIN: u32 = 3;
 
-pub(super) async fn run(services: Weak<Services>, alerts: Rc<Alerts>) {
+pub(super) async fn run(monitor: Weak<Monitor>, alerts: Rc<Alerts>) {
     let Some(receiver) = &alerts.config.heartbeat else { return };
     // The first call waits too, so a broker that crashes after each start does not look alive.
     let mut ticks = interval_at(Instant::now() + INTERVAL, INTERVAL);
@@ -27,14 +23,14 @@ pub(super) async fn run(services: Weak<Services>, alerts: Rc<Alerts>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let Some(running) = services.upgrade() else { return };
-        let serves = status::check_threads(&running).await.and(status::check_cluster(&running)).is_ok();
+        let Some(running) = monitor.upgrade() else { return };
+        let serves = running.check_threads().await.and(running.check_cluster()).is_ok();
         // The service behind the heartbeat is the only way to the operator that is left then.
-        let alerts_fail = alerts.config.receiver.is_some() && alerts.ledger.borrow().is_undelivered();
+        let alerts_fail = alerts.config.receiver.is_some() && alerts.sent.borrow().is_undelivered();
         if !serves || alerts_fail {
             continue;
         }
-        let conditions = running.broker().conditions().clone();
+        let conditions = running.broker.conditions().clone();
         drop(running);
         let failure = call(receiver).await.err();
         failures = if failure.is_some() { failures.saturating_add(1) } else { 0 };

@@ -59,7 +59,7 @@ mod tests {
         if std::env::var_os("UPDATE_DOCS").is_some() {
             return std::fs::write("src/alerts/codes.txt", expected).unwrap();
         }
-        assert!(CODES == expected, "run UPDATE_DOCS=1 cargo test -p ottla-http the_list_has_the_codes");
+        assert!(CODES == expected, "run UPDATE_DOCS=1 cargo test -p ottla-monitor the_list_has_the_codes");
     }
 
     #[test]

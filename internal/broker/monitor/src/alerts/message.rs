@@ -8,9 +8,10 @@ use hyper::{
     HeaderMap, Uri,
     header::{CONTENT_TYPE, HeaderName, HeaderValue},
 };
+use ottla_health::{Finding, Severity};
 use serde_json::{Value, json};
 
-use super::{finding::Finding, ledger::Change};
+use super::sent::Change;
 
 /// How many cases of a code a text names, and how many characters of each.
 const CASES_MAX: usize = 3;
@@ -161,10 +162,10 @@ impl Format {
 }
 
 fn headline(section: Section<'_>) -> String {
-    let (change, Finding { code, is_problem, expires, what, .. }) = &section[0];
-    let label = match (change, is_problem) {
-        (Change::Begun, true) => "PROBLEM",
-        (Change::Begun, false) => "WARNING",
+    let (change, Finding { code, severity, expires, what, .. }) = &section[0];
+    let label = match (change, severity) {
+        (Change::Begun, Severity::Problem) => "PROBLEM",
+        (Change::Begun, _) => "WARNING",
         (Change::Lasts, _) => "STILL OPEN",
         // A dead broker or a lost record does not come back when its condition expires.
         (Change::Passed, _) if *expires => "HAPPENED BEFORE THIS MESSAGE",
@@ -193,7 +194,7 @@ pub(super) fn plain(text: &str, chars_max: usize) -> String {
 }
 
 fn to_json(section: &Section<'_>) -> Value {
-    let (change, Finding { code, is_problem, expires, what, why, fix, .. }) = &section[0];
+    let (change, Finding { code, severity, expires, what, why, fix, .. }) = &section[0];
     let state = match change {
         Change::Begun => "begun",
         Change::Lasts => "lasts",
@@ -206,7 +207,7 @@ fn to_json(section: &Section<'_>) -> Value {
         "state": state,
         "resolved": matches!(change, Change::Passed | Change::Ended) && !expires,
         "code": code,
-        "severity": if *is_problem { "problem" } else { "warning" },
+        "severity": severity.name(),
         "what": what,
         "why": why,
         "fix": fix,
@@ -248,7 +249,9 @@ fn teams_card(text: &str) -> Value {
 
 fn ntfy_headers(title: &str, changes: &[(Change, Finding)]) -> HeaderMap {
     let (priority, tag) = match changes.first() {
-        Some((Change::Begun | Change::Lasts, Finding { is_problem: true, .. })) => ("high", "rotating_light"),
+        Some((Change::Begun | Change::Lasts, Finding { severity: Severity::Problem, .. })) => {
+            ("high", "rotating_light")
+        }
         Some((Change::Begun | Change::Lasts, _)) => ("default", "warning"),
         Some((_, Finding { expires: true, .. })) => ("default", "grey_question"),
         _ => ("default", "white_check_mark"),
@@ -361,7 +364,7 @@ mod tests {
     #[test]
     fn the_host_tells_the_format_and_ntfy_gets_headers() {
         let urls = [
-            "https://hooks.slack.com/services/T",
+            "https://hooks.slack.com/monitor/T",
             "https://discord.com/api/webhooks/1/t",
             "https://ntfy.sh/t",
             "https://a.b.environment.api.powerplatform.com:443/powerautomate",

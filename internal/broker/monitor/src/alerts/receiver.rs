@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::message::plain;
 
 /// It must be shorter than the 15 s for which `ottla alert test` waits.
-const CALL_PATIENCE: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 const REASON_CHARS_MAX: usize = 200;
 /// A receiver may shorten a secret when it repeats it. This many bytes in a row still count as that secret.
@@ -34,7 +34,7 @@ pub(crate) struct Refusal {
 
 impl Receiver {
     pub(super) fn new(url: String) -> Result<Self, UrlError> {
-        Ok(Self { client: HttpClient::for_url(&url, CALL_PATIENCE, RESPONSE_BYTES_MAX)?, url })
+        Ok(Self { client: HttpClient::for_url(&url, CALL_TIMEOUT, RESPONSE_BYTES_MAX)?, url })
     }
 
     /// Returns the body of the response.

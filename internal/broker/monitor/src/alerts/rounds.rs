@@ -1,4 +1,4 @@
-//! Posts what the ledger finds due. In a cluster, one broker does that.
+//! Posts what [`sent`](super::sent) finds due, and tries again if the receiver fails. In a cluster, one broker does that.
 
 use std::{
     rc::{Rc, Weak},
@@ -6,16 +6,12 @@ use std::{
 };
 
 use ottla_engine::Broker;
+use ottla_health::Finding;
 use ottla_storage::conditions::Case;
 use tokio::time::{Instant, sleep};
 
-use super::{reports::collect, saved};
-use crate::{
-    alerts::{AlertConfig, Alerts, Change, Finding, Receiver, Refusal},
-    causes::ALERTS_FAIL,
-    cluster::other_nodes,
-    services::Services,
-};
+use super::{AlertConfig, Alerts, Change, Receiver, Refusal, collect::collect, saved};
+use crate::{Monitor, answers::other_nodes, causes::ALERTS_FAIL};
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(10);
 /// No case ends this soon after a start, a change of the sender or an outage, because the brokers may not have detected its fault again yet.
@@ -26,7 +22,7 @@ const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// In a cluster, another broker takes over after this many failed messages in a row.
 const FAILURES_MAX: u32 = 3;
 
-/// This broker's place among the senders.
+/// This broker's rank among the senders.
 struct Turn {
     /// The number of brokers with a lower id, when this one was last in touch.
     rank: u32,
@@ -41,42 +37,42 @@ pub(super) struct Failures {
     retry_at: Option<Instant>,
 }
 
-pub(super) async fn run(services: Weak<Services>, alerts: Rc<Alerts>) {
+pub(super) async fn run(monitor: Weak<Monitor>, alerts: Rc<Alerts>) {
     let Some(receiver) = &alerts.config.receiver else { return };
-    let mut file = saved::open(&services, &alerts).await;
+    let mut file = saved::open(&monitor, &alerts).await;
     let mut turn = Turn { rank: 0, unsure_at: Instant::now() };
     let mut failures = Failures::default();
     loop {
         if let Some(file) = &mut file {
-            let ledger = alerts.ledger.borrow().clone();
-            file.save(&ledger).await;
+            let sent = alerts.sent.borrow().clone();
+            file.save(&sent).await;
         }
         sleep(INTERVAL).await;
-        let Some(running) = services.upgrade() else { return };
-        let broker = running.broker();
-        let conditions = running.broker().conditions().clone();
+        let Some(running) = monitor.upgrade() else { return };
+        let broker = &running.broker;
+        let conditions = running.broker.conditions().clone();
         let is_in_touch = broker.ownership().is_in_touch();
         if !turn.is_sender(broker, &alerts, is_in_touch) {
             conditions.clear(&ALERTS_FAIL, "");
             failures = Failures::default();
             continue;
         }
-        alerts.ledger.borrow_mut().address_to(&receiver.url);
+        alerts.sent.borrow_mut().address_to(&receiver.url);
         let report = collect(&running).await;
         let now = broker.clock().wall().0;
         let changes = {
-            let mut ledger = alerts.ledger.borrow_mut();
+            let mut sent = alerts.sent.borrow_mut();
             if is_in_touch {
-                ledger.count_round();
+                sent.count_round();
             }
             if turn.unsure_at.elapsed() < GRACE {
-                ledger.hold_undetected(now);
+                sent.hold_undetected(now);
             }
-            ledger.observe(&report, now);
-            if !ledger.is_undelivered() {
+            sent.observe(&report, now);
+            if !sent.is_undelivered() {
                 conditions.clear(&ALERTS_FAIL, "");
             }
-            ledger.due(now)
+            sent.due(now)
         };
         if changes.is_empty() || failures.must_wait() {
             continue;
@@ -85,12 +81,12 @@ pub(super) async fn run(services: Weak<Services>, alerts: Rc<Alerts>) {
         drop(running);
         match post(receiver, &alerts.config, &changes).await {
             Ok(()) => {
-                alerts.ledger.borrow_mut().confirm(now);
+                alerts.sent.borrow_mut().confirm(now);
                 conditions.clear(&ALERTS_FAIL, "");
                 failures = Failures::default();
             }
             Err(Refusal { why, retry_after }) => {
-                alerts.ledger.borrow_mut().fail();
+                alerts.sent.borrow_mut().fail();
                 conditions.raise(&ALERTS_FAIL, Case::of_broker(&why));
                 failures.add(retry_after);
                 // A receiver that asks for a wait is reachable.

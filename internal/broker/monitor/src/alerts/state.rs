@@ -2,12 +2,13 @@
 
 use std::{
     cell::{Cell, OnceCell, RefCell},
+    rc::Rc,
     time::Duration,
 };
 
-use tokio::time::Instant;
+use tokio::{sync::watch, task::spawn_local, time::Instant};
 
-use super::{config::AlertConfig, ledger::Ledger};
+use super::{config::AlertConfig, sent::SentAlerts, stop::report_blocked_start};
 
 /// How long a broker of a cluster waits for a question of the sender before it becomes the sender, and what each broker with a
 /// lower id adds to that.
@@ -18,18 +19,29 @@ const SILENCE_OUT_OF_TOUCH: Duration = Duration::from_secs(300);
 /// A sender that has stepped down waits this much longer, so that the next brokers have their turn first.
 const STEP_DOWN_TIME: Duration = Duration::from_secs(300);
 
-pub(crate) struct Alerts {
+/// The alerts of a broker. They begin before it has started.
+pub struct Alerts {
     pub(crate) config: AlertConfig,
-    pub(crate) ledger: RefCell<Ledger>,
+    pub(crate) sent: RefCell<SentAlerts>,
     /// When the sender last asked this broker. The time is in the future if this broker has just stepped down, and `None` while it is the sender.
     asked_at: Cell<Option<Instant>>,
     run: OnceCell<i64>,
+    pub(super) start_fault: watch::Sender<Option<String>>,
 }
 
 impl Alerts {
-    pub(crate) fn new(config: AlertConfig) -> Self {
+    /// Call it in a `LocalSet`, before the storage opens.
+    pub fn start(config: AlertConfig) -> Rc<Self> {
         let asked_at = Cell::new(Some(Instant::now()));
-        Self { config, ledger: RefCell::default(), asked_at, run: OnceCell::new() }
+        let (sent, run, start_fault) = (RefCell::default(), OnceCell::new(), watch::Sender::new(None));
+        let alerts = Rc::new(Self { config, sent, asked_at, run, start_fault });
+        spawn_local(report_blocked_start(alerts.clone()));
+        alerts
+    }
+
+    /// Notes why the start cannot use its bucket, or that it can. An error that lasts causes an alert.
+    pub fn note_start_fault(&self, fault: Option<String>) {
+        self.start_fault.send_replace(fault);
     }
 
     /// Tells this run of the broker from earlier ones: the time of the first call.
@@ -53,11 +65,11 @@ impl Alerts {
         self.asked_at.set(Some(Instant::now() + STEP_DOWN_TIME));
     }
 
-    /// Merges the ledger of the sender into this broker's. Of two senders, the one with the lower id stays.
-    pub(crate) fn follow(&self, ledger: Ledger, sender_has_lower_id: bool) {
+    /// Merges the sender's copy of the sent alerts into this broker's. Of two senders, the one with the lower id stays.
+    pub(crate) fn follow(&self, sent: SentAlerts, sender_has_lower_id: bool) {
         if self.asked_at.get().is_some() || sender_has_lower_id {
             self.asked_at.update(|at| at.max(Some(Instant::now())));
-            self.ledger.replace(ledger.merge(self.ledger.take()));
+            self.sent.replace(sent.merge(self.sent.take()));
         }
     }
 }

@@ -1,15 +1,21 @@
-//! Tells the operator why a single broker stops by itself, or does not start. In a cluster, the other brokers report the loss.
+//! Tells the operator why a single broker stops by itself, does not start, or cannot use the bucket that it waits for.
+//! In a cluster, the other brokers report the loss.
 
-use std::path::PathBuf;
+use std::{path::PathBuf, rc::Rc};
 
 use ottla_engine::shell;
+use ottla_health::Finding;
 use ottla_storage::{Clock, SystemClock};
+use tokio::time::sleep;
 
-use super::{rounds::post, saved};
+use super::{
+    AlertConfig, Alerts, Report, SentAlerts,
+    rounds::{Failures, INTERVAL, post},
+    saved::{self, SentFile},
+};
 use crate::{
-    alerts::{AlertConfig, Finding, Ledger, LedgerFile, Report},
-    causes::BROKER_STOPPED,
-    services::Services,
+    Monitor,
+    causes::{BROKER_STOPPED, FAILOVER_BLOCKED},
 };
 
 const TAKE_BACK: &str = "Its data directory is whole. If another broker is meant to have the bucket, leave this one stopped. \
@@ -22,50 +28,91 @@ pub struct StopCause {
     pub without_bucket: Option<PathBuf>,
 }
 
-pub(crate) async fn report_stop(services: &Services, cause: StopCause) {
-    let alerts = &services.alerts;
-    let broker = services.broker();
-    if !broker.capabilities().moves_shards {
-        let ledger = alerts.ledger.borrow().clone();
-        let last =
-            send(&alerts.config, ledger, saved::file_of(services), cause, broker.clock().wall().0).await;
-        alerts.ledger.replace(last);
+impl Monitor {
+    pub async fn report_stop(&self, cause: StopCause) {
+        let Self { alerts, broker, .. } = self;
+        if !broker.capabilities().moves_shards {
+            let sent = alerts.sent.borrow().clone();
+            let last = send(&alerts.config, sent, saved::file_of(self), cause, broker.clock().wall().0).await;
+            alerts.sent.replace(last);
+        }
     }
 }
 
-/// Only a lost bucket causes an alert. A start can fail for other reasons while a healthy broker runs, as when its port is in use.
-pub(crate) async fn report_refused_start(config: &AlertConfig, cause: StopCause) {
-    if let Some(file) = cause.without_bucket.clone().map(LedgerFile::in_dir) {
-        let ledger = file.read().await.unwrap_or_default();
-        send(config, ledger, Some(file), cause, SystemClock::new().wall().0).await;
+impl Alerts {
+    /// Only a lost bucket causes an alert. A start can fail for other reasons while a healthy broker runs, as when its port is in use.
+    pub async fn report_refused_start(&self, cause: StopCause) {
+        if let Some(file) = cause.without_bucket.clone().map(SentFile::in_dir) {
+            let sent = file.read().await.unwrap_or_default();
+            send(&self.config, sent, Some(file), cause, SystemClock::new().wall().0).await;
+        }
     }
 }
 
 async fn send(
     config: &AlertConfig,
-    mut ledger: Ledger,
-    file: Option<LedgerFile>,
+    mut sent: SentAlerts,
+    file: Option<SentFile>,
     cause: StopCause,
     now: i64,
-) -> Ledger {
+) -> SentAlerts {
     let finding = cause.into_finding();
     let Some(receiver) =
         config.receiver.as_ref().filter(|_| !config.ignores(&finding.code, &finding.subject))
     else {
-        return ledger;
+        return sent;
     };
-    ledger.address_to(&receiver.url);
-    ledger.hold(now);
-    ledger.observe(&Report { findings: vec![finding], ..Report::default() }, now);
-    let changes = ledger.due_at_once(now);
+    sent.address_to(&receiver.url);
+    sent.hold(now);
+    sent.observe(&Report { findings: vec![finding], ..Report::default() }, now);
+    let changes = sent.due_at_once(now);
     if !changes.is_empty() && post(receiver, config, &changes).await.is_ok() {
-        ledger.confirm(now);
+        sent.confirm(now);
     }
-    // With the saved ledger, the next start reports the end, and a broker that fails after each start sends only one message.
+    // With the saved file, the next start reports the end, and a broker that fails after each start sends only one message.
     if let Some(file) = file {
-        file.save_last(&ledger).await;
+        file.save_last(&sent).await;
     }
-    ledger
+    sent
+}
+
+/// Begins with the first fault, and outlasts the start, so that it can report the end. It saves nothing, because a machine
+/// that waits to replace a broker must keep its data directory empty.
+pub(super) async fn report_blocked_start(alerts: Rc<Alerts>) {
+    let mut fault = alerts.start_fault.subscribe();
+    let config = &alerts.config;
+    let Some(receiver) = config.receiver.as_ref().filter(|_| !config.ignores(FAILOVER_BLOCKED.code, ""))
+    else {
+        return;
+    };
+    let _ = fault.wait_for(Option::is_some).await;
+    let mut sent = SentAlerts::default();
+    let mut failures = Failures::default();
+    loop {
+        // A fault counts only in its second round, because single requests fail now and then.
+        let had_fault = fault.borrow().is_some();
+        sleep(INTERVAL).await;
+        let lasting = fault.borrow().clone().filter(|_| had_fault);
+        let findings =
+            Vec::from_iter(lasting.map(|detail| Finding { detail, ..Finding::of(&FAILOVER_BLOCKED) }));
+        let now = SystemClock::new().wall().0;
+        sent.observe(&Report { findings, runs: vec![(None, 0)], ..Report::default() }, now);
+        let changes = sent.due_at_once(now);
+        if changes.is_empty() || failures.must_wait() {
+            continue;
+        }
+        match post(receiver, config, &changes).await {
+            Ok(()) => {
+                sent.confirm(now);
+                failures = Failures::default();
+            }
+            Err(refusal) => {
+                // No condition: no broker runs that could show one.
+                tracing::warn!("cannot deliver an alert: {}", refusal.why);
+                failures.add(refusal.retry_after);
+            }
+        }
+    }
 }
 
 impl StopCause {

@@ -1,35 +1,36 @@
-//! The findings for the operator: the broker's conditions, and the groups that are behind.
+//! The findings of this broker: its conditions, and the groups that are behind.
 
 use std::{cmp::Reverse, collections::HashSet, sync::Arc};
 
 use ottla_budget::RAISE_BUDGET;
 use ottla_engine::{
     Broker,
-    conditions::{ShownCase, ShownCondition, names_of},
+    conditions::{ShownCondition, names_of},
     delivery::MARK_PREFIX,
     lag::{GroupLag, Total},
     rules::ResourceKind,
     shell,
 };
 use ottla_health::{
-    Cause, Named, Severity,
+    Finding, Named,
     lag::{EXCUSES, Look, Verdict, judge},
     shortened,
 };
 use ottla_storage::GroupKind;
 use ottla_text::amounts::counted;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
-use super::{disk, facts::Facts};
-use crate::{
-    api::presence::has_workers,
-    lag::LagSnapshot,
-    missing::Missing,
-    observed::{Visible, history::History},
+use super::{
+    finding_of,
+    item::{BrokerFindings, Fold, Item, KIND_ITEMS_MAX, Level, Link, kind_of},
 };
-
-/// How many findings of one kind are listed. The report counts the rest.
-pub(super) const KIND_ITEMS_MAX: usize = 5;
+use crate::{
+    Monitor, Visible,
+    answers::Answers,
+    history::growth::{daily_growth, days_left},
+    lag::LagSnapshot,
+    metrics::facts::Facts,
+};
 
 /// The kinds that belong to no single broker.
 const SHARED_KINDS: [&str; 6] =
@@ -45,44 +46,42 @@ pub(super) enum Shared<'a> {
 
 /// The other brokers' information about the groups.
 pub(super) struct Elsewhere<'a> {
-    reports: &'a [(i32, Value)],
+    reports: &'a [(i32, BrokerFindings)],
     /// The queues with a backlog and no members that have HTTP workers, or may have them at a broker that does not answer.
     working: HashSet<Arc<str>>,
 }
 
 impl<'a> Elsewhere<'a> {
     pub(super) async fn ask(
-        broker: &Broker,
+        monitor: &Monitor,
         groups: &[GroupLag],
-        reports: &'a [(i32, Value)],
-        missing: &Missing,
+        others: &'a Answers<BrokerFindings>,
     ) -> Self {
         let idle =
             groups.iter().filter(|it| it.overview.kind == GroupKind::Share && it.overview.members == 0);
         let waiting = idle.filter(|it| it.topics.iter().any(|topic| topic.total.known > 0));
         let queues = Vec::from_iter(waiting.map(|it| (it.overview.id.clone(), Some(0))));
-        let answers = has_workers(broker, &queues, missing).await;
+        let answers = monitor.has_workers(&queues, &others.missing).await;
         let working = queues.into_iter().zip(answers).filter(|(_, has_some)| *has_some != Some(false));
-        Self { reports, working: working.map(|((id, _), _)| id).collect() }
+        Self { reports: &others.parts, working: working.map(|((id, _), _)| id).collect() }
     }
 }
 
 /// The findings of this broker, with the lag of running groups first.
 pub(super) fn report(
-    facts: &Facts<'_>,
-    history: &History,
+    monitor: &Monitor,
     shared: Shared<'_>,
     visible: Visible<'_>,
     command_flags: &str,
-) -> Value {
-    let mut findings =
-        Findings { items: Vec::new(), folds: Map::new(), broker: facts.broker, visible, command_flags };
-    let excuses = findings.excuses();
+) -> BrokerFindings {
+    let broker = &monitor.broker;
+    let mut findings = Findings { report: BrokerFindings::default(), broker, visible, command_flags };
+    findings.report.lag_reasons = findings.lag_reasons();
     let mut judged = Vec::new();
-    let mut health = facts.broker.monitor().health(visible);
+    let mut health = broker.monitor().health(visible);
     match shared {
         Shared::Include(Some(lag), elsewhere) => {
-            judged = findings.judge(lag, &excuses, elsewhere);
+            judged = findings.judge(lag, elsewhere);
             findings.lagging(&judged, Verdict::Behind);
             health.unknown.extend(lag.error.iter().map(|error| format!("the lag of groups: {error}")));
         }
@@ -91,8 +90,9 @@ pub(super) fn report(
     }
     health.conditions.iter().for_each(|it| findings.condition(it));
     // One finding explains all gaps of a broker that is out of touch.
-    for gap in health.unknown.iter().filter(|_| facts.broker.ownership().is_in_touch()) {
-        findings.add("not_checked", "warning", "A check has failed", &format!("Not checked: {gap}."), None);
+    for gap in health.unknown.iter().filter(|_| broker.ownership().is_in_touch()) {
+        let detail = format!("Not checked: {gap}.");
+        findings.report.items.push(Item::new("not_checked", Level::Warning, "A check has failed", &detail));
     }
     if let Shared::Include(Some(lag), _) = shared {
         findings.group_limit(lag);
@@ -100,19 +100,33 @@ pub(super) fn report(
         findings.lagging(&judged, Verdict::Unknown);
         findings.restricted_lag(lag);
     }
-    for item in findings.items.iter_mut().filter(|_| facts.share.moves) {
-        if !SHARED_KINDS.iter().any(|kind| item["kind"] == *kind) {
-            item["broker"] = facts.settings.node_id.into();
-        }
+    let mut report = findings.report;
+    let node = broker.capabilities().moves_shards.then(|| broker.settings().node_id);
+    for item in report.items.iter_mut().filter(|it| !SHARED_KINDS.contains(&&*it.kind)) {
+        item.broker = node;
     }
-    let disk = disk::report(facts, history);
-    json!({ "items": findings.items, "folds": findings.folds, "disk": disk, "backup": health.backup, "excuses": excuses })
+    BrokerFindings { disk: disk(monitor), backup: json!(health.backup), ..report }
+}
+
+/// How full the disk is. Null without a data directory that answers.
+fn disk(monitor: &Monitor) -> Value {
+    let Some(disk) = monitor.broker.monitor().disk_use().map(|it| it.dir) else { return Value::Null };
+    let facts = Facts::of(monitor);
+    let history = monitor.history.borrow();
+    let daily = daily_growth(&history);
+    json!({
+        "total_bytes": disk.total_bytes,
+        "free_bytes": disk.free_bytes,
+        "stored_bytes": facts.topics.iter().map(|topic| topic.size.saturating_sub(topic.remote_size)).sum::<u64>(),
+        "remote_bytes": facts.topics.iter().map(|topic| topic.remote_size).sum::<u64>(),
+        "growth_bytes_per_day": daily,
+        "growth_measured_ms": history.growth().map(|(_, seconds)| seconds * 1000),
+        "days_left": daily.and_then(|it| days_left(disk.free_bytes, it)),
+    })
 }
 
 struct Findings<'a> {
-    items: Vec<Value>,
-    /// A summary of each kind that has several findings.
-    folds: Map<String, Value>,
+    report: BrokerFindings,
     broker: &'a Broker,
     visible: Visible<'a>,
     command_flags: &'a str,
@@ -126,78 +140,41 @@ struct Judged<'a> {
 }
 
 impl Findings<'_> {
-    fn add(&mut self, kind: &str, severity: &str, title: &str, detail: &str, command: Option<String>) {
-        self.items
-            .push(json!({ "kind": kind, "severity": severity, "title": title, "detail": detail, "command": command }));
-    }
-
-    /// Names the group, the topic or the transactional id of the last finding. `merged` finds out which groups are queues.
-    fn link(&mut self, kind: &str, name: &str) {
-        if let Some(item) = self.items.last_mut() {
-            item["about"] = json!({ "kind": kind, "name": name });
-        }
-    }
-
-    /// Notes how many findings a kind has. `words` follow that number in the title.
-    fn fold(&mut self, kind: &str, count: usize, words: &str) {
-        if count > 1 {
-            let more = count.saturating_sub(KIND_ITEMS_MAX);
-            self.folds.insert(kind.into(), json!({ "title": format!("{count} {words}"), "more": more }));
-        }
-    }
-
-    /// The words of a command that connects to the broker, with the broker's address.
-    fn here(&self, words: &str) -> String {
-        format!("{words} {}", self.command_flags)
-    }
-
     fn condition(&mut self, ShownCondition { cause, cases, left_out, .. }: &ShownCondition) {
-        let Cause { code, severity, what, why, fix, .. } = cause;
-        let kind = kind_of(code);
-        let what = what.trim_end_matches('.');
-        let severity = if *severity == Severity::Problem { "error" } else { severity.name() };
-        for case @ ShownCase { subject, detail, command, .. } in cases.iter().take(KIND_ITEMS_MAX) {
-            let title = if subject.is_empty() { what.into() } else { format!("{what}: {subject}") };
-            let detail = format!("Details: {}. {why} {fix}", detail.trim_end_matches('.'));
-            let command = command.as_ref().map(|it| it.with_flags(self.command_flags));
-            self.add(&kind, severity, &title, &detail, command);
+        let template = Finding::of(cause);
+        for case in cases.iter().take(KIND_ITEMS_MAX) {
+            // `merged` finds out which groups are queues.
             let links = names_of(case).iter().filter_map(|it| match it {
-                Named::Group(id) => Some(("group", id)),
-                Named::Topic(name) => self.broker.topics().named(name).map(|_| ("topic", name)),
-                Named::TransactionalId(id) => Some(("transaction", id)),
+                Named::Group(id) => Some(Link::Group(id.clone())),
+                Named::Topic(name) => self.broker.topics().named(name).map(|_| Link::Topic(name.clone())),
+                Named::TransactionalId(id) => Some(Link::Transaction(id.clone())),
             });
-            if let Some((kind, name)) = links.min_by_key(|(kind, _)| *kind != "group") {
-                self.link(kind, name);
-            }
+            let about = links.min_by_key(|it| !matches!(it, Link::Group(_)));
+            let item = Item::of(&finding_of(&template, case, self.command_flags));
+            self.report.items.push(Item { about, ..item });
         }
         if cases.is_empty() && *left_out > 0 {
-            self.add(&kind, severity, what, &format!("The broker's log names the cases. {why}"), None);
-        } else if let more @ 1.. = (cases.len().saturating_sub(KIND_ITEMS_MAX) + left_out) as u64 {
-            // Two causes can share a kind. Merging gives the fold its title.
-            let earlier = self.folds.get(&kind).and_then(|it| it["more"].as_u64()).unwrap_or(0);
-            self.folds.insert(kind, json!({ "more": earlier + more }));
+            self.report.items.push(Item::of(&Finding { folded: *left_out, ..template }));
+        } else if let more @ 1.. = cases.len().saturating_sub(KIND_ITEMS_MAX) + left_out {
+            // Two causes can share a kind.
+            self.report.folds.entry(kind_of(cause.code)).or_default().more += more;
         }
     }
 
     fn group_limit(&mut self, lag: &LagSnapshot) {
         if lag.is_incomplete {
+            let count = lag.groups.len();
             let detail = format!(
-                "Lists and metrics cover only the first {} groups. Delete unused groups, or {RAISE_BUDGET}.",
-                lag.groups.len()
+                "Lists and metrics cover only the first {count} groups. Delete unused groups, or {RAISE_BUDGET}."
             );
-            self.add(
-                "too_many_groups",
-                "warning",
-                "There are too many groups to show",
-                &detail,
-                Some(self.here("ottla group list")),
-            );
+            let item =
+                Item::new("too_many_groups", Level::Warning, "There are too many groups to show", &detail);
+            let command = Some(format!("ottla group list {}", self.command_flags));
+            self.report.items.push(Item { command, ..item });
         }
     }
 
-    /// The code and the group of each condition that can excuse a lag. The broker that judges the lag needs those of all brokers.
-    /// A code without a group stands for the cases that do not fit into the list.
-    fn excuses(&self) -> Value {
+    fn lag_reasons(&self) -> Vec<Vec<String>> {
         let cases = |code| self.broker.conditions().cases(code).into_iter().map(move |it| (code, it));
         let is_visible =
             |name: &Named| !matches!(name, Named::Group(id) if !(self.visible)(ResourceKind::Group, id));
@@ -205,20 +182,16 @@ impl Findings<'_> {
             EXCUSES.iter().flat_map(|it| cases(it.code)).filter(|(_, it)| it.names.iter().all(is_visible));
         let mut conditions = self.broker.conditions().all();
         conditions.retain(|it| it.left_out > 0 && EXCUSES.iter().any(|cause| cause.code == it.cause.code));
-        let unlisted = conditions.iter().map(|it| json!([it.cause.code]));
-        all.map(|(code, case)| json!([code, case.subject])).chain(unlisted).collect()
+        let unlisted = conditions.iter().map(|it| vec![it.cause.code.into()]);
+        all.map(|(code, case)| vec![code.into(), case.subject]).chain(unlisted).collect()
     }
 
     /// The visible groups whose lag is not fine. The largest lag comes first.
-    fn judge<'l>(&self, lag: &'l LagSnapshot, own: &Value, elsewhere: &Elsewhere<'_>) -> Vec<Judged<'l>> {
-        let lists = elsewhere
-            .reports
-            .iter()
-            .map(|(_, report)| &report["excuses"])
-            .chain([own])
-            .filter_map(Value::as_array);
-        let excuses: HashSet<_> =
-            lists.flatten().filter_map(|it| Some((it[0].as_str()?, it[1].as_str()))).collect();
+    fn judge<'l>(&self, lag: &'l LagSnapshot, elsewhere: &Elsewhere<'_>) -> Vec<Judged<'l>> {
+        let reports = elsewhere.reports.iter().map(|(_, report)| report).chain([&self.report]);
+        let reasons = reports.flat_map(|it| &it.lag_reasons);
+        let reasons: HashSet<_> =
+            reasons.filter_map(|it| Some((it.first()?.as_str(), it.get(1).map(String::as_str)))).collect();
         let mut all = Vec::new();
         // The mark of dead letters is no consumer.
         for group in lag.groups.iter().filter(|it| !it.overview.id.starts_with(MARK_PREFIX)) {
@@ -230,8 +203,8 @@ impl Findings<'_> {
                 known: total.known,
                 uncommitted: total.uncommitted,
                 limit: None,
-                is_reported: &|code| excuses.contains(&(code, Some(shortened(id)))),
-                has_unlisted: &|code| excuses.contains(&(code, None)),
+                is_reported: &|code| reasons.contains(&(code, Some(shortened(id)))),
+                has_unlisted: &|code| reasons.contains(&(code, None)),
             });
             if verdict != Verdict::Fine && (self.visible)(ResourceKind::Group, id) {
                 all.push(Judged { id, total, verdict });
@@ -243,29 +216,28 @@ impl Findings<'_> {
 
     /// Lists the groups with this verdict.
     fn lagging(&mut self, judged: &[Judged<'_>], verdict: Verdict) {
-        let (kind, severity, words, detail) = match verdict {
+        let (kind, words, detail) = match verdict {
             Verdict::Fine => return,
             Verdict::Behind => (
                 "live_lag",
-                "warning",
                 "running groups are behind",
                 "If the lag keeps growing, add consumers or make them faster.",
             ),
             Verdict::Stopped => (
                 "stopped_lag",
-                "warning",
                 "stopped groups are behind",
                 "It has no members. Start its consumers, or delete it with its offsets if nobody needs it.",
             ),
             Verdict::Unknown => (
                 "unknown_lag",
-                "note",
                 "groups have partitions without a commit",
                 "The lag leaves them out. They wait, unless the consumers started at the end.",
             ),
         };
+        let severity = if verdict == Verdict::Unknown { Level::Note } else { Level::Warning };
         let groups = || judged.iter().filter(|it| it.verdict == verdict);
-        self.fold(kind, groups().count(), words);
+        let more = groups().count().saturating_sub(KIND_ITEMS_MAX);
+        self.report.folds.insert(kind.into(), Fold { more, words: Some(words) });
         for Judged { id, total, .. } in groups().take(KIND_ITEMS_MAX) {
             let state = match (verdict, total.known) {
                 (Verdict::Unknown, _) => {
@@ -277,9 +249,9 @@ impl Findings<'_> {
                 }
             };
             // Clients choose names, so there is no command if a name is not safe to paste into a terminal.
-            let command = shell::command(&self.here("ottla group describe"), id);
-            self.add(kind, severity, &format!("Group {id:?} {state}"), detail, command);
-            self.link("group", id);
+            let command = shell::command(&format!("ottla group describe {}", self.command_flags), id);
+            let item = Item::new(kind, severity, &format!("Group {id:?} {state}"), detail);
+            self.report.items.push(Item { command, about: Some(Link::Group((*id).into())), ..item });
         }
     }
 
@@ -290,21 +262,8 @@ impl Findings<'_> {
                 || group.topics.iter().any(|it| !visible(ResourceKind::Topic, &it.name))
         }) {
             let detail = "You may not describe all groups and their topics.";
-            self.add("restricted_lag", "note", "A part of the lag was not checked", detail, None);
+            let title = "A part of the lag was not checked";
+            self.report.items.push(Item::new("restricted_lag", Level::Note, title, detail));
         }
     }
-}
-
-/// The kind of a condition's findings. Those that were released under other names keep them.
-fn kind_of(code: &str) -> String {
-    let kind = match code {
-        "certificate-expires" | "certificate-expired" => "certificate",
-        "dead-letters-blocked" | "schedule-blocked" => "held_records",
-        "queue-oversized" => "oversized_record",
-        "queue-space" => "waiting_limit",
-        "queue-stalled" => "stalled_queue",
-        "transaction-long" => "long_transaction",
-        code => code,
-    };
-    kind.replace('-', "_")
 }

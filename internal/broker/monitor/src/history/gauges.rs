@@ -8,7 +8,7 @@ use ottla_engine::{
 };
 use ottla_storage::{StorageMemory, StorageMetrics};
 
-/// The facts that take no look at each partition.
+/// The facts that need no visit to each partition.
 pub(crate) struct Gauges<'a> {
     pub(crate) counters: &'a Metrics,
     pub(crate) connections: Vec<Arc<Connection>>,

@@ -1,30 +1,14 @@
-//! How full the disk is, and how long its free space lasts.
+//! How fast the topics grow, and how long the free space of the disk lasts.
 
 use ottla_engine::Broker;
 use ottla_storage::conditions::Case;
-use serde_json::{Value, json};
 
-use super::facts::Facts;
-use crate::{causes::DISK_FILLING, observed::history::History};
+use super::samples::History;
+use crate::causes::DISK_FILLING;
 
 const DAY_SECONDS: f64 = 86_400.0;
 /// The warning begins when fewer days are left. It ends a day above that, so that it does not come and go.
 const DAYS_LEFT_MIN: f64 = 3.0;
-
-/// Null without a data directory that answers.
-pub(super) fn report(facts: &Facts<'_>, history: &History) -> Value {
-    let Some(disk) = facts.broker.monitor().disk_use().map(|it| it.dir) else { return Value::Null };
-    let daily = daily_growth(history);
-    json!({
-        "total_bytes": disk.total_bytes,
-        "free_bytes": disk.free_bytes,
-        "stored_bytes": facts.topics.iter().map(|topic| topic.size.saturating_sub(topic.remote_size)).sum::<u64>(),
-        "remote_bytes": facts.topics.iter().map(|topic| topic.remote_size).sum::<u64>(),
-        "growth_bytes_per_day": daily,
-        "growth_measured_ms": history.growth().map(|(_, seconds)| seconds * 1000),
-        "days_left": daily.and_then(|it| days_left(disk.free_bytes, it)),
-    })
-}
 
 /// Warns if the disk will soon be full, unless retention prevents that. It does nothing until the growth is known.
 pub(super) fn measure_growth(broker: &Broker, history: &History) {
@@ -47,11 +31,11 @@ fn forecast(free_bytes: u64, daily: i64, has_begun: bool) -> Option<Case> {
 }
 
 /// The growth of the topics in bytes. Other users of the disk do not distort it.
-fn daily_growth(history: &History) -> Option<i64> {
+pub(crate) fn daily_growth(history: &History) -> Option<i64> {
     history.growth().map(|(bytes, seconds)| (bytes * DAY_SECONDS / seconds as f64).round() as i64)
 }
 
-fn days_left(free_bytes: u64, daily: i64) -> Option<f64> {
+pub(crate) fn days_left(free_bytes: u64, daily: i64) -> Option<f64> {
     (daily > 0).then(|| free_bytes as f64 / daily as f64)
 }
 

@@ -1,56 +1,38 @@
-//! The figures that reports keep between requests.
+//! The figures that the monitor samples and keeps.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `gauges`, `process` | read the counters of the broker and of its process |
-//! | `rates`, `history` | what the sampler keeps |
+//! | `sampler` | reads them each second, and sleeps while the broker is idle |
+//! | `rates`, `samples` | the current rates, and the history of the whole broker |
 //! | `trends`, `tracks` | the history of each topic and group, and the table that limits its memory |
+//! | `growth` | how long the free space of the disk lasts |
 //! | `plots` | joins the histories of all brokers |
-//! | `lag_series`, `requests` | the metrics that depend on earlier scrapes |
-//! | `exposition` | Prometheus's format |
 
-pub(crate) mod exposition;
 pub(crate) mod gauges;
-pub(crate) mod history;
-pub(crate) mod lag_series;
+pub(crate) mod growth;
 pub(crate) mod plots;
 pub(crate) mod process;
 pub(crate) mod rates;
-pub(crate) mod requests;
+pub(crate) mod sampler;
+pub(crate) mod samples;
 pub(crate) mod tracks;
 pub(crate) mod trends;
 
-use std::{
-    cell::{Cell, RefCell},
-    collections::BTreeSet,
-};
+use self::{plots::Plots, tracks::Span, trends::Subject};
+use crate::Monitor;
 
-use ottla_engine::rules::ResourceKind;
-use tokio::sync::Mutex;
-
-use self::{history::History, lag_series::LagSeries, trends::Trends};
-
-/// The state between scrapes.
-#[derive(Default)]
-pub(crate) struct Exporters {
-    pub(crate) recent_requests: RefCell<requests::RecentRequests>,
-    /// The listeners that have had a connection at a scrape. Their series stay when the last one closes.
-    pub(crate) listeners: RefCell<BTreeSet<Box<str>>>,
-    /// Held while a scrape reads offsets, because those of the current group are not counted against the budget yet.
-    pub(crate) reading_commits: Mutex<()>,
+impl Monitor {
+    /// This broker's history of a topic or a group, or else that of the whole broker.
+    pub async fn plots(&self, subject: Option<&Subject<'_>>, span: Span) -> Plots {
+        let lag = self.lag.for_report().await;
+        let clock = &**self.broker.clock();
+        let plots = if let Some(subject) = subject {
+            self.trends.borrow_mut().report(subject, span, &self.broker.topics(), lag.as_deref(), clock)
+        } else {
+            let lag_incomplete = lag.is_none_or(|it| it.is_incomplete || it.uncommitted().next().is_some());
+            Plots { lag_incomplete, ..self.history.borrow_mut().report(span, clock) }
+        };
+        Plots { broker_left: self.broker_left.get(), ..plots }
+    }
 }
-
-/// The state of the reports between requests.
-#[derive(Default)]
-pub(crate) struct Observed {
-    pub(crate) history: RefCell<History>,
-    pub(crate) trends: RefCell<Trends>,
-    pub(crate) lag_series: RefCell<LagSeries>,
-    pub(crate) uncommitted_series: RefCell<LagSeries>,
-    pub(crate) exporters: Exporters,
-    /// When a broker last left the cluster.
-    pub(crate) broker_left: Cell<Option<i64>>,
-}
-
-/// Tells whether the user may describe a resource.
-pub(crate) type Visible<'a> = &'a dyn Fn(ResourceKind, &str) -> bool;

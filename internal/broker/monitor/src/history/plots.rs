@@ -14,7 +14,7 @@ pub(crate) const QUANTILES: [(&str, f64); 2] = [("produce_p50_ms", 0.5), ("produ
 const POINTS_MAX: usize = 7200;
 
 #[derive(Deserialize, Serialize)]
-pub(crate) struct Plots {
+pub struct Plots {
     pub(crate) step_ms: i64,
     /// The end of each step.
     pub(crate) time: Vec<i64>,
@@ -27,7 +27,7 @@ pub(crate) struct Plots {
     pub(crate) lag_incomplete: bool,
     /// When a broker last left the cluster, with its history.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) broker_left: Option<i64>,
+    pub broker_left: Option<i64>,
 }
 
 /// A value as a report has it. NaN means unknown.
@@ -37,7 +37,7 @@ pub(crate) fn rounded(value: f64) -> Option<f64> {
 
 impl Plots {
     /// Joins steps, if this many brokers would send too much for a range of this length.
-    pub(crate) fn coarsen(&mut self, brokers: usize, range_ms: i64) {
+    pub fn coarsen(&mut self, brokers: usize, range_ms: i64) {
         let stride = brokers
             .saturating_mul((range_ms / self.step_ms) as usize)
             .div_ceil(POINTS_MAX)
@@ -59,7 +59,7 @@ impl Plots {
     }
 
     /// Adds the histories of other brokers. Without `is_whole`, one is missing, and so no sum is known.
-    pub(crate) fn sum(&self, others: &[&Self], is_whole: bool) -> Self {
+    pub fn sum(&self, others: &[&Self], is_whole: bool) -> Self {
         let all = || others.iter().copied().chain([self]);
         let time = all().max_by_key(|it| it.time.len()).unwrap_or(self).time.clone();
         let value = |name: &str, back: usize| {

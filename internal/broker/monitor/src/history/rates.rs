@@ -26,7 +26,7 @@ pub(crate) fn traffic(topic: &Topic) -> Traffic {
 
 /// The traffic of topics and connections.
 #[derive(Default)]
-pub(crate) struct Rates(RefCell<Tables>);
+pub struct Rates(RefCell<Tables>);
 
 #[derive(Default)]
 struct Tables {
@@ -69,13 +69,13 @@ impl Tables {
 
 impl Rates {
     /// The bytes in and out per second.
-    pub(crate) fn of_topic(&self, id: TopicId) -> (f64, f64) {
+    pub fn of_topic(&self, id: TopicId) -> (f64, f64) {
         let tables = self.0.borrow();
         tables.rates(tables.topics.get(&id).map(|topic| &topic.window))
     }
 
     /// The same for a connection.
-    pub(crate) fn of_connection(&self, id: u64) -> (f64, f64) {
+    pub fn of_connection(&self, id: u64) -> (f64, f64) {
         let tables = self.0.borrow();
         tables.rates(tables.connections.get(&id))
     }

@@ -27,7 +27,7 @@ const RATES: [&str; 9] = [
     "forgotten_producers",
     "long_memory_waits",
 ];
-/// The place of `stored_bytes` in a point.
+/// The index of `stored_bytes` in a point.
 const STORED: usize = RATES.len() + LEVELS.len() - 1;
 /// The growth of the topics is unknown until it has been measured for this many seconds. One burst would dominate a shorter time.
 const GROWTH_SECONDS_MIN: u64 = 3600;

@@ -45,7 +45,7 @@ pub(crate) struct Reading<const N: usize> {
 
 /// The last ten minutes in short steps, or the last day in long ones.
 #[derive(Clone, Copy)]
-pub(crate) enum Span {
+pub enum Span {
     Short,
     Long,
 }
@@ -83,7 +83,7 @@ struct Track<const N: usize> {
     long: [[f32; N]; LONG_STEPS as usize],
     /// Its first short step.
     first: u64,
-    /// Whether it may have waited for its place, so that earlier values are lost.
+    /// Whether it may have waited for room in the table, so that earlier values are lost.
     has_waited: bool,
     reading: Reading<N>,
     /// The last steps in which it had a reading, and in which it was not idle.

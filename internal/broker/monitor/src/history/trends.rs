@@ -13,13 +13,12 @@ use ottla_engine::{Topic, Topics, rules::ResourceKind};
 use ottla_storage::Clock;
 
 use super::{
-    Visible,
-    history::date_of_start,
     plots::{Plots, rounded},
     rates::{Rates, traffic},
+    samples::date_of_start,
     tracks::{Measure, Need, Reading, STEP_SECONDS, Span, Tracks},
 };
-use crate::lag::LagSnapshot;
+use crate::{Visible, lag::LagSnapshot};
 
 /// How long a topic or group counts as watched after a request.
 const WATCH_TIME: Duration = Duration::from_secs(120);
@@ -27,10 +26,10 @@ const WATCH_TIME: Duration = Duration::from_secs(120);
 const WATCHED_SHARE: usize = 4;
 
 /// The topic or the group of a request. With both, the subject is the group in that topic.
-pub(crate) struct Subject<'a> {
-    pub(crate) topic: Option<&'a Topic>,
-    pub(crate) group: Option<&'a str>,
-    pub(crate) visible: Visible<'a>,
+pub struct Subject<'a> {
+    pub topic: Option<&'a Topic>,
+    pub group: Option<&'a str>,
+    pub visible: Visible<'a>,
 }
 
 pub(crate) struct Trends {

@@ -4,7 +4,10 @@
 //! once, and a large one spends little of its time here.
 //!
 //! In a cluster, metrics use only the ends of this broker's partitions, so that they add up over
-//! the brokers. Lists use the snapshot of a [survey](crate::cluster::survey), which has all ends.
+//! the brokers. Lists use the snapshot of a [survey](survey), which has all ends.
+
+mod extent;
+mod survey;
 
 use std::{
     cell::{Cell, RefCell},
@@ -17,16 +20,19 @@ use std::{
 use ottla_engine::{
     Broker,
     groups::{GroupError, GroupOverview, Groups},
-    lag::{GroupLag, Measured, PeerFigures, TopicLag, Total, measure},
+    lag::{GroupLag, Measured, PeerFigures, TopicLag, measure},
 };
-use serde_json::Value;
 use tokio::{
     sync::Mutex,
     task::spawn_local,
     time::{Instant, timeout},
 };
 
-use crate::missing::Missing;
+pub use self::{
+    extent::{Extent, known_bounds, led_bounds},
+    survey::{Others, Share, Survey, Surveys},
+};
+use crate::answers::Missing;
 
 /// Each group and each offset makes a snapshot last this much longer.
 const LIFETIME_PER_GROUP: Duration = Duration::from_millis(10);
@@ -35,7 +41,9 @@ const LIFETIME_PER_OFFSET: Duration = Duration::from_micros(500);
 pub(crate) const LIFETIME_IGNORED: Duration = Duration::from_millis(50);
 const LIFETIME_MAX: Duration = Duration::from_secs(30);
 /// If a new snapshot takes longer, the caller gets the previous one.
-const PATIENCE: Duration = Duration::from_millis(100);
+const RENEWAL_WAIT_MAX: Duration = Duration::from_millis(100);
+/// How long a report waits for the lag, which needs the disk.
+pub(crate) const LAG_TIMEOUT: Duration = Duration::from_secs(2);
 /// A snapshot that has expired this long ago is of no use for that. The sampler of an idle broker renews it sooner.
 const STALENESS_MAX: Duration = Duration::from_secs(90);
 
@@ -43,7 +51,7 @@ const STALENESS_MAX: Duration = Duration::from_secs(90);
 type Expiring = (Rc<LagSnapshot>, Instant);
 
 /// The latest snapshot.
-pub(crate) struct Lag {
+pub struct Lag {
     broker: Arc<Broker>,
     groups: Groups,
     latest: Rc<RefCell<Option<Expiring>>>,
@@ -57,13 +65,13 @@ pub(crate) struct Lag {
 
 /// All groups with their lag.
 #[derive(Default)]
-pub(crate) struct LagSnapshot {
+pub struct LagSnapshot {
     /// Sorted by id.
-    pub(crate) groups: Vec<GroupLag>,
+    pub groups: Vec<GroupLag>,
     /// Whether later groups are missing, because the snapshot has reached its limit.
-    pub(crate) is_incomplete: bool,
+    pub is_incomplete: bool,
     /// Why there are no groups, if the store has failed.
-    pub(crate) error: Option<GroupError>,
+    pub error: Option<GroupError>,
     /// The gaps in the figures of other brokers.
     pub(crate) missing: Missing,
     /// When it was begun, on the monotonic clock.
@@ -82,18 +90,23 @@ impl Lag {
     /// A recent snapshot. It ignores permissions.
     pub(crate) async fn snapshot(&self) -> Rc<LagSnapshot> {
         self.renew_if_expired(None, Missing::default());
-        self.latest(PATIENCE).await
+        self.latest(RENEWAL_WAIT_MAX).await
+    }
+
+    /// The same for a report. `None` while the disk hangs or fails, because the other facts matter most then.
+    pub(crate) async fn for_report(&self) -> Option<Rc<LagSnapshot>> {
+        timeout(LAG_TIMEOUT, self.snapshot()).await.ok().filter(|lag| lag.error.is_none())
     }
 
     /// Waits for the snapshot that is being taken, but only this long if there is an earlier one.
-    pub(crate) async fn latest(&self, patience: Duration) -> Rc<LagSnapshot> {
-        let patience = if self.latest.borrow().is_some() { patience } else { Duration::MAX };
-        let _turn = timeout(patience, self.turn.lock()).await;
+    pub(crate) async fn latest(&self, wait_max: Duration) -> Rc<LagSnapshot> {
+        let wait_max = if self.latest.borrow().is_some() { wait_max } else { Duration::MAX };
+        let _turn = timeout(wait_max, self.turn.lock()).await;
         self.latest.borrow().as_ref().map(|(snapshot, _)| snapshot.clone()).unwrap_or_default()
     }
 
     /// Takes a snapshot that has all changes up to now. Callers that wait at the same time share one.
-    pub(crate) async fn renew(&self) {
+    pub async fn renew(&self) {
         let started_before = self.started.get();
         let _turn = self.turn.lock().await;
         if self.started.get() > started_before {
@@ -104,7 +117,7 @@ impl Lag {
         self.latest.replace(Some(with_expiry(measuring.await)));
     }
 
-    pub(crate) fn outdate(&self) {
+    pub fn outdate(&self) {
         self.is_outdated.set(true);
     }
 
@@ -161,7 +174,7 @@ impl LagSnapshot {
     }
 
     /// Why groups are missing, if some are.
-    pub(crate) fn gap(&self) -> Option<String> {
+    pub fn gap(&self) -> Option<String> {
         match &self.error {
             Some(error) => Some(format!("the groups cannot be read: {error}")),
             None => self
@@ -170,21 +183,9 @@ impl LagSnapshot {
         }
     }
 
-    pub(crate) fn has(&self, group: &str) -> bool {
+    pub fn has(&self, group: &str) -> bool {
         self.groups.binary_search_by(|it| (*it.overview.id).cmp(group)).is_ok()
     }
-}
-
-/// Adds `lag` to an object of the API, and the fields that mark it as incomplete.
-pub(crate) fn with_lag(total: &Total, mut item: Value) -> Value {
-    item["lag"] = total.lag().into();
-    if total.is_incomplete() {
-        item["lag_incomplete"] = true.into();
-    }
-    if total.uncommitted > 0 {
-        item["uncommitted"] = total.uncommitted.into();
-    }
-    item
 }
 
 fn with_expiry(measured: Result<LagSnapshot, GroupError>) -> (Rc<LagSnapshot>, Instant) {

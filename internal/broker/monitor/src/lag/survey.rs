@@ -5,7 +5,14 @@
 //!
 //! Like a snapshot of the lag, a survey lasts longer the more it costs.
 
-use std::{cell::Cell, collections::HashMap, ops::Range, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    cell::Cell,
+    collections::{HashMap, HashSet},
+    ops::Range,
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_engine::{
     Broker, Topic,
@@ -19,16 +26,10 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use super::{
-    PATIENCE,
-    calls::{Question, ask_each},
-    leaders::Extent,
-    other_nodes,
-};
+use super::{Extent, LIFETIME_IGNORED, Lag, LagSnapshot};
 use crate::{
-    lag::{LIFETIME_IGNORED, Lag, LagSnapshot},
-    missing::Missing,
-    observed::rates::Rates,
+    Monitor,
+    answers::{Missing, PEER_TIMEOUT, other_nodes},
 };
 
 /// Each broker, and each partition or group, makes a survey last this much longer.
@@ -39,7 +40,7 @@ const STATES: [&str; 6] =
     ["Stable", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "NotReady"];
 
 /// The latest survey.
-pub(crate) struct Surveys {
+pub struct Surveys {
     /// Locked while the brokers are asked.
     latest: Mutex<Option<Cached>>,
     is_outdated: Cell<bool>,
@@ -55,28 +56,28 @@ struct Cached {
 }
 
 #[derive(Default)]
-pub(crate) struct Survey {
-    pub(crate) others: Rc<Others>,
-    pub(crate) lag: Rc<LagSnapshot>,
+pub struct Survey {
+    pub others: Rc<Others>,
+    pub lag: Rc<LagSnapshot>,
 }
 
 /// The figures of the other brokers.
 #[derive(Default)]
-pub(crate) struct Others {
+pub struct Others {
     /// By the id of the log.
     logs: HashMap<u64, Extent>,
     /// By the id of a topic's first log.
     rates: HashMap<u64, (f64, f64)>,
     /// The groups with members.
-    pub(crate) groups: Vec<GroupOverview>,
+    pub groups: Vec<GroupOverview>,
     /// By group: the topics that its members read without any commit.
-    pub(crate) assigned: HashMap<Arc<str>, Vec<Arc<str>>>,
-    pub(crate) missing: Missing,
+    pub assigned: HashMap<Arc<str>, Vec<Arc<str>>>,
+    pub missing: Missing,
 }
 
 /// One broker's part of [`Others`].
 #[derive(Default, Deserialize, Serialize)]
-pub(crate) struct Share {
+pub struct Share {
     logs: Vec<(u64, Extent)>,
     rates: Vec<(u64, f32, f32)>,
     /// The id, the kind, the state and the number of members.
@@ -84,13 +85,49 @@ pub(crate) struct Share {
     assigned: Vec<(Arc<str>, Vec<Arc<str>>)>,
 }
 
+impl Monitor {
+    /// A recent survey. Callers that wait at the same time share one.
+    pub async fn survey(&self) -> Survey {
+        self.surveys.get(self).await
+    }
+
+    /// Whether each queue has workers. It comes with its number of members. `None` means unknown.
+    ///
+    /// An HTTP worker is no member, and only the leaders that it calls know of it.
+    /// A broker in `missing` gets no second chance to delay the request.
+    pub async fn has_workers(
+        &self,
+        queues: &[(Arc<str>, Option<usize>)],
+        missing: &Missing,
+    ) -> Vec<Option<bool>> {
+        let broker = &self.broker;
+        let has_own = |(id, members): &&(Arc<str>, Option<usize>)| {
+            *members > Some(0) || broker.queues().has_http_workers(id)
+        };
+        let open = Vec::from_iter(queues.iter().filter(|it| !has_own(it)).map(|(id, _)| id.clone()));
+        let is_asked = |node: &i32| !open.is_empty() && missing.brokers().all(|(silent, _)| silent != *node);
+        let nodes = other_nodes(broker);
+        let asked = Vec::from_iter(nodes.iter().copied().filter(is_asked));
+        let answers = self.ask(|it| it.http_workers(broker, &asked, &open)).await;
+        let is_complete = answers.parts.len() == nodes.len() && broker.ownership().is_in_touch();
+        let mut idle: HashSet<_> = open.iter().collect();
+        for id in answers.parts.iter().flat_map(|(_, part)| part) {
+            idle.remove(id);
+        }
+        let answer = |(id, members): &(Arc<str>, Option<usize>)| {
+            let has_some = !idle.contains(id);
+            (has_some || (is_complete && members.is_some())).then_some(has_some)
+        };
+        queues.iter().map(answer).collect()
+    }
+}
+
 impl Surveys {
     pub(crate) fn new(lag: Lag) -> Self {
         Self { latest: Mutex::default(), is_outdated: Cell::default(), lag }
     }
 
-    /// A recent survey. Callers that wait at the same time share one.
-    pub(crate) async fn get(&self, broker: &Broker, own_lag: &Lag) -> Survey {
+    async fn get(&self, monitor @ Monitor { broker, lag: own_lag, .. }: &Monitor) -> Survey {
         let asked = Instant::now();
         if !broker.capabilities().moves_shards {
             return Survey { others: Rc::default(), lag: own_lag.snapshot().await };
@@ -105,7 +142,7 @@ impl Surveys {
             _ => {
                 *latest = None;
                 let topic_changes = *broker.catalog().topic_changes().borrow();
-                let others = Rc::new(Others::ask(broker).await);
+                let others = Rc::new(Others::ask(monitor).await);
                 // Older ends would make the lag too small.
                 self.lag.renew_if_expired(Some(others.clone()), others.missing.clone());
                 let items = others.logs.len() + others.groups.len();
@@ -117,11 +154,11 @@ impl Surveys {
             }
         };
         drop(latest);
-        Survey { others, lag: self.lag.latest(PATIENCE / 4).await }
+        Survey { others, lag: self.lag.latest(PEER_TIMEOUT / 4).await }
     }
 
     /// Makes the next survey show a change.
-    pub(crate) fn outdate(&self) {
+    pub fn outdate(&self) {
         self.is_outdated.set(true);
         self.lag.outdate();
     }
@@ -129,12 +166,12 @@ impl Surveys {
 
 impl Survey {
     /// For a topic that has just been created.
-    pub(crate) fn of_new(topic: &Topic) -> Self {
+    pub fn of_new(topic: &Topic) -> Self {
         let logs = topic.partitions.iter().map(|log| (log.id().0, Extent::default())).collect();
         Self { others: Rc::new(Others { logs, ..Others::default() }), lag: Rc::default() }
     }
 
-    pub(crate) fn missing(&self) -> Missing {
+    pub fn missing(&self) -> Missing {
         let mut missing = self.others.missing.clone();
         missing.extend(&self.lag.missing);
         if let Some(reason) = self.lag.gap() {
@@ -160,19 +197,18 @@ impl PeerFigures for Others {
 
 impl Others {
     /// Of any partition, also one of this broker.
-    pub(crate) fn extent(&self, broker: &Broker, log: &Arc<dyn Log>) -> Option<Extent> {
+    pub fn extent(&self, broker: &Broker, log: &Arc<dyn Log>) -> Option<Extent> {
         Extent::of(broker, log).or_else(|| self.logs.get(&log.id().0).copied())
     }
 
     /// The bytes in and out per second.
-    pub(crate) fn rates(&self, topic: &Topic) -> (f64, f64) {
+    pub fn rates(&self, topic: &Topic) -> (f64, f64) {
         topic.partitions.first().and_then(|log| self.rates.get(&log.id().0)).copied().unwrap_or_default()
     }
 
-    async fn ask(broker: &Broker) -> Self {
-        let mut questions = other_nodes(broker).into_iter().map(|node| (node, Question::Survey));
+    async fn ask(monitor @ Monitor { broker, .. }: &Monitor) -> Self {
         let topics = broker.topics();
-        let answers = ask_each::<Share>(broker, &mut questions, PATIENCE).await;
+        let answers = monitor.ask(|it| it.survey(broker)).await;
         let mut all = Self { missing: answers.missing, ..Self::default() };
         let mut space = broker.settings().memory.lag;
         for (_, Share { logs, rates, groups, assigned }) in answers.parts {
@@ -200,10 +236,10 @@ impl Others {
 }
 
 impl Share {
-    pub(crate) async fn of(broker: &Broker, own_lag: &Lag, rates: &Rates) -> Self {
+    pub async fn of(Monitor { broker, lag: own_lag, rates, .. }: &Monitor) -> Self {
         let mut share = Self::default();
         // Without a snapshot, the other figures still help.
-        let lag = timeout(PATIENCE / 2, own_lag.snapshot()).await.unwrap_or_default();
+        let lag = timeout(PEER_TIMEOUT / 2, own_lag.snapshot()).await.unwrap_or_default();
         for GroupLag { overview: it, topics, .. } in
             lag.groups.iter().filter(|it| it.is_own && it.overview.members > 0)
         {

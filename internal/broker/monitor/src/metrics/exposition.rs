@@ -4,7 +4,7 @@ use std::fmt::{Display, Write};
 
 use ottla_storage::Histogram;
 
-pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 pub(crate) type Labels<'a> = &'a [(&'a str, &'a str)];
 

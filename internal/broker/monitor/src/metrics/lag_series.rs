@@ -2,7 +2,8 @@
 
 use std::{collections::HashSet, hash::BuildHasher};
 
-use super::{exposition::Exposition, rates::OTHER};
+use super::exposition::Exposition;
+use crate::history::rates::OTHER;
 
 /// How many pairs of a group and a topic have series of their own.
 const LAG_SERIES_MAX: usize = 500;

@@ -6,28 +6,22 @@ use ottla_engine::{
 };
 use ottla_storage::{BackupStatus, BucketCall, BucketCalls, BucketMetrics, conditions::Severity};
 
-use super::{facts::Facts, memory, queues::QueueFacts};
+use super::{exposition::Exposition, facts::Facts, memory, queues::QueueFacts};
 use crate::{
-    lag::LagSnapshot,
-    observed::{
-        Observed,
-        exposition::Exposition,
+    Monitor,
+    history::{
         process,
         rates::{OTHER, Rates},
     },
+    lag::LagSnapshot,
 };
 
 /// How many cases of a condition have series of their own.
 const CASE_SERIES_MAX: usize = 20;
 
-/// The text of a scrape.
-pub(super) fn write(
-    facts: &Facts<'_>,
-    rates: &Rates,
-    observed: &Observed,
-    lag: Option<&LagSnapshot>,
-    queues: &QueueFacts,
-) -> String {
+pub(super) fn write(monitor: &Monitor, lag: Option<&LagSnapshot>, queues: &QueueFacts) -> String {
+    let Monitor { rates, scrapes, .. } = monitor;
+    let facts = &Facts::of(monitor);
     let mut out = Exposition::default();
     clients(&mut out, facts);
     topics(&mut out, facts, rates);
@@ -36,21 +30,21 @@ pub(super) fn write(
         "The offsets between the commits of a group and the end of a topic, without deleted records. For a share group, the unfinished records.",
     );
     if let Some(lag) = lag {
-        observed.lag_series.borrow_mut().write(&mut out, &Vec::from_iter(lag.pairs()));
+        scrapes.lag_series.borrow_mut().write(&mut out, &Vec::from_iter(lag.pairs()));
     }
     out.gauge(
         "ottla_group_uncommitted_records",
         "The records in partitions that a group reads without a commit. The lag leaves them out.",
     );
     if let Some(lag) = lag {
-        observed.uncommitted_series.borrow_mut().write(&mut out, &Vec::from_iter(lag.uncommitted()));
+        scrapes.uncommitted_series.borrow_mut().write(&mut out, &Vec::from_iter(lag.uncommitted()));
     }
     out.gauge(
         "ottla_group_lag_incomplete",
         "1 if the broker could not measure the lag of all groups, else 0.",
     )
     .value(&u8::from(lag.is_none_or(|it| it.is_incomplete)));
-    queues.write(&mut out, &|group, topic| observed.lag_series.borrow().has(group, topic));
+    queues.write(&mut out, &|group, topic| scrapes.lag_series.borrow().has(group, topic));
     match &facts.gauges.storage.bucket {
         Some(metrics) => {
             cluster(&mut out, facts);

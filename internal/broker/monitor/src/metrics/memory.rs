@@ -7,10 +7,7 @@ use ottla_storage::StorageMemory;
 use serde_json::{Value, json};
 
 use super::facts::Facts;
-use crate::{
-    observed::{Visible, process},
-    reply::Reply,
-};
+use crate::{Visible, history::process};
 
 /// How many connections and topics the report lists.
 const TOP: usize = 10;
@@ -87,7 +84,7 @@ pub(super) fn uses(facts: &Facts<'_>) -> Vec<Use> {
     uses
 }
 
-pub(super) fn report(facts: Facts<'_>, visible: Visible<'_>) -> Reply {
+pub(super) fn report(facts: Facts<'_>, visible: Visible<'_>) -> Value {
     let mut uses = uses(&facts);
     let resident = process::resident();
     let StorageMemory { records, spare, .. } = facts.gauges.storage.memory;
@@ -115,14 +112,14 @@ pub(super) fn report(facts: Facts<'_>, visible: Visible<'_>) -> Reply {
         &mut topics.iter().map(|it| it.memory.state + it.memory.records.min(records)),
         &|bytes, at| json!({ "name": *topics[at].name, "bytes": bytes }),
     );
-    Reply::json(&json!({
+    json!({
         "budget": facts.settings.memory_budget,
         "resident": resident.map(|it| it.total),
         "unaccounted": resident.map(|it| it.total.saturating_sub(accounted)),
         "uses": Value::from_iter(uses),
         "connections": connections,
         "topics": topics,
-    }))
+    })
 }
 
 fn outside(name: &'static str, bytes: usize, doc: &'static str) -> Use {

@@ -12,15 +12,14 @@ use ottla_engine::{
 use ottla_storage::GroupKind;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::facts::LAG_PATIENCE;
+use super::exposition::Exposition;
 use crate::{
-    api::waiting,
-    lag::LagSnapshot,
-    observed::{exposition::Exposition, rates::OTHER},
+    history::rates::OTHER,
+    lag::{LAG_TIMEOUT, LagSnapshot},
 };
 
 /// How long a scrape reads the rows of share groups and the times of their records.
-const PATIENCE: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct QueueFacts {
     pairs: Vec<Pair>,
@@ -40,7 +39,7 @@ struct Pair {
 
 /// `None` while the store hangs or fails.
 pub(super) async fn waiting(broker: &Broker) -> Option<Vec<Waiting>> {
-    timeout(LAG_PATIENCE, broker.delivery().waiting()).await.ok()?.ok()
+    timeout(LAG_TIMEOUT, broker.delivery().waiting()).await.ok()?.ok()
 }
 
 impl QueueFacts {
@@ -52,7 +51,7 @@ impl QueueFacts {
         waiting.iter_mut().for_each(|all| all.retain(|it| broker.ownership().coordinates(&it.topic)));
         let mut facts =
             Self { pairs: Vec::new(), is_complete: lag.is_some_and(|it| !it.is_incomplete), waiting };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + READ_TIMEOUT;
         let groups = lag.iter().flat_map(|it| &it.groups).map(|it| &it.overview);
         for group in groups.filter(|it| it.kind == GroupKind::Share) {
             let Ok(Ok(mut positions)) = timeout_at(deadline, positions(broker, &group.id, true)).await else {
@@ -118,7 +117,12 @@ impl QueueFacts {
         let Some(waiting) = &self.waiting else { return };
         for kind in [false, true] {
             let counted = waiting.iter().filter(|it| it.has_dead_letters == kind && counts(it));
-            out.sample(&[("kind", waiting::kind(kind))], &counted.map(|it| it.records).sum::<u64>());
+            out.sample(&[("kind", waiting_kind(kind))], &counted.map(|it| it.records).sum::<u64>());
         }
     }
+}
+
+/// The word for a kind of waiting records in the API and in labels.
+pub fn waiting_kind(has_dead_letters: bool) -> &'static str {
+    if has_dead_letters { "dead_letters" } else { "scheduled" }
 }

@@ -1,14 +1,15 @@
 //! The list of Kafka and MQTT connections.
 
-use std::{collections::BinaryHeap, net::SocketAddr};
+use std::collections::BinaryHeap;
 
-use ottla_engine::metrics::{Connection, Connections};
+use ottla_engine::{metrics::Connection, rules::Operation};
+use ottla_monitor::Rates;
 use serde_json::{Value, json};
 
+use super::reports::admit;
 use crate::{
-    observed::rates::Rates,
     reply::{Answer, Error, Reply},
-    request::Query,
+    request::Request,
 };
 
 type Field = (&'static str, fn(&Connection, &Rates) -> Value);
@@ -30,10 +31,12 @@ const FIELDS: [Field; 13] = [
     ("bytes_held", |it, _| it.usage.held().into()),
 ];
 
-pub(super) fn list(connections: &Connections, rates: &Rates, query: &Query) -> Answer {
+pub(crate) async fn list(request: Request) -> Answer {
+    let rates = &admit(&request, Operation::Describe)?.rates;
+    let query = &request.query;
     let sort = query.choice("sort", &FIELDS.map(|(name, _)| name))?;
     let (_, sort) = FIELDS.into_iter().find(|(name, _)| *name == sort).unwrap_or(FIELDS[0]);
-    let mut open = connections.all();
+    let mut open = request.broker().metrics().connections.all();
     open.retain(|it| {
         FIELDS.iter().any(|(_, field)| field(it, rates).as_str().is_some_and(|text| query.finds(text)))
     });
@@ -51,10 +54,13 @@ pub(super) fn list(connections: &Connections, rates: &Rates, query: &Query) -> A
 }
 
 /// Tells a connection to close, without answering its pending requests.
-pub(super) fn close(connections: &Connections, id: &str) -> Result<(SocketAddr, Reply), Error> {
-    let found = id.parse().ok().and_then(|id| connections.get(id));
+pub(crate) async fn close(request: Request) -> Answer {
+    admit(&request, Operation::Alter)?;
+    let id = &request.names[0];
+    let found = id.parse().ok().and_then(|id| request.broker().metrics().connections.get(id));
     let connection =
         found.ok_or_else(|| Error::not_found(format!("no open connection has the id {id:?}")))?;
     connection.close.notify_one();
-    Ok((connection.peer, Reply::json(&json!({ "id": connection.id }))))
+    request.audit("closed a connection", &connection.peer);
+    Ok(Reply::json(&json!({ "id": connection.id })))
 }

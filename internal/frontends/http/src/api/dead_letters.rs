@@ -10,13 +10,14 @@ use ottla_engine::{
     queue_admin::{LetterPlan, plan_letters, prepare_letters},
     rules::{Operation, ResourceKind},
 };
+use ottla_monitor::PEER_TIMEOUT;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{complete, waiting};
 use crate::{
-    cluster::{PATIENCE, calls::Detail, leaders, peers::Peers},
+    cluster::{calls::Detail, leaders, owners::Owners},
     forward, partitions,
     reply::{Answer, Error, Reply},
     request::{Query, Request, parse_json},
@@ -65,11 +66,11 @@ pub(crate) async fn list(mut request: Request) -> Answer {
             waiting.iter().find(|it| it.has_dead_letters && it.topic == name).map(waiting::to_json).into();
     }
     let Some(topic) = topic else { return Ok(Reply::json(&answer)) };
-    let leaders = Peers::of(broker).other_leaders(slice::from_ref(&topic));
-    let asking = forward::parts_of::<ListPart>(&request, &leaders, PATIENCE);
+    let leaders = Owners::of(broker).other_leaders(slice::from_ref(&topic));
+    let asking = forward::parts_of::<ListPart>(&request, &leaders, PEER_TIMEOUT);
     let mut covered = partitions::led(broker, &topic).len();
-    let (mut open, _) =
-        broker.delivery().count_letters(&group.as_str().into(), &topic, Instant::now() + PATIENCE / 5).await;
+    let deadline = Instant::now() + PEER_TIMEOUT / 5;
+    let (mut open, _) = broker.delivery().count_letters(&group.as_str().into(), &topic, deadline).await;
     let listed = broker.delivery().list_letters(group, &topic, from, LISTED_MAX).await;
     let (letters, next) = listed.map_err(|error| to_error(broker, error))?;
     let mut items = Vec::from_iter(letters.iter().map(letter_json));
@@ -102,7 +103,7 @@ pub(crate) async fn list(mut request: Request) -> Answer {
     answer["more"] = (has_more || next.is_some()).into();
     answer["next"] = next.map(|(partition, offset)| format!("{partition}:{offset}")).into();
     answer["other_partitions"] = topic.partitions.len().saturating_sub(covered).into();
-    Ok(others.missing.reply(answer))
+    Ok(Reply::partial(&others.missing, answer))
 }
 
 fn parse_place(text: &str) -> Result<LetterPlace, Error> {
@@ -169,7 +170,7 @@ async fn handle(request: Request, discards: bool) -> Answer {
         }
         // A leader that hangs would delay the answer, and send its letters at some later time.
         let (_, mut missing) = leaders::ask(broker, &leaders::lookups(&topic), &Detail::None).await?;
-        let mut nodes = Peers::of(broker).other_leaders(slice::from_ref(&topic));
+        let mut nodes = Owners::of(broker).other_leaders(slice::from_ref(&topic));
         nodes.retain(|node| missing.brokers().all(|(silent, _)| silent != *node));
         let asking = forward::parts_of::<ResendPart>(&request, &nodes, forward::WORK_PATIENCE);
         let own = own.await;
@@ -213,10 +214,10 @@ async fn handle(request: Request, discards: bool) -> Answer {
                 format!("letters that do not exist, or were retried or discarded before: {unhandled}"),
             ),
             _ if has_more => unfinished("more letters are left than one request can handle"),
-            _ => return Ok(missing.reply(answer)),
+            _ => return Ok(Reply::partial(&missing, answer)),
         };
         answer["error"] = error.into();
-        Ok(missing.reply(answer).with_status(status))
+        Ok(Reply::partial(&missing, answer).with_status(status))
     }))
     .await?
 }
@@ -227,7 +228,7 @@ async fn plan(request: &Request, discards: bool) -> Answer {
     let asking = forward::parts::<LetterPlan>(request);
     let check = |operation, kind, name: &str| request.check(operation, kind, name).map_err(|it| it.message);
     let sees = |id: &str| request.sees(ResourceKind::Group, id);
-    let deadline = Instant::now() + PATIENCE / 2;
+    let deadline = Instant::now() + PEER_TIMEOUT / 2;
     let own =
         plan_letters(broker, &request.services.groups, &request.names[0], &check, &sees, discards, deadline);
     let mut plan = own.await.map_err(|error| to_error(broker, error))?;
@@ -240,12 +241,13 @@ async fn plan(request: &Request, discards: bool) -> Answer {
         plan.bounds.extend(part.bounds);
         plan.other_groups.extend(part.other_groups);
     }
-    Ok(others.missing.reply(json!({
+    let answer = json!({
         "count": plan.open.letters,
         "more": plan.open.total().is_none(),
         "bounds": plan.bounds,
         "other_groups": plan.other_groups,
-    })))
+    });
+    Ok(Reply::partial(&others.missing, answer))
 }
 
 /// The outcome in the partitions of one leader, or of several.
@@ -306,7 +308,7 @@ fn to_error(broker: &Broker, error: ResendError) -> Error {
         | ResendError::UnknownGroups(_)
         | ResendError::Store(_) => Error::unavailable(error),
         ResendError::NoLeader { ref topic, partition } => {
-            let Error { status, message, .. } = Peers::of(broker).not_leader(topic, partition);
+            let Error { status, message, .. } = Owners::of(broker).not_leader(topic, partition);
             Error::new(status, format!("{error}, and {message}"))
         }
         ResendError::Unreadable(error) if error.is_too_large() => Error::new(StatusCode::CONFLICT, error),

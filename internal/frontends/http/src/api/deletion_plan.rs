@@ -207,9 +207,9 @@ async fn with_groups(request: &Request, losses: Vec<Loss>, has_hidden_topics: bo
     if !plan.counts_records() {
         return plan;
     }
-    request.services.lag.outdate();
-    request.services.surveys.outdate();
-    let lag = request.services.survey().await.lag;
+    request.services.monitor.lag.outdate();
+    request.services.monitor.surveys.outdate();
+    let lag = request.services.monitor.survey().await.lag;
     plan.lacks_groups = lag.gap().is_some();
     for group in &lag.groups {
         let id = &group.overview.id;

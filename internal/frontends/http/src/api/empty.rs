@@ -54,7 +54,7 @@ pub(crate) async fn topic(request: Request) -> Answer {
                 Err(error) => failure = Some(Error::from(error)),
             }
         }
-        request.services.surveys.outdate();
+        request.services.monitor.surveys.outdate();
         // A leader that has not answered may have deleted its records.
         if emptied > 0 || !broker.ownership().leads_all(&topic) {
             request.audit("deleted records of a topic", &topic.name);

@@ -9,6 +9,7 @@ use ottla_engine::{
     transactions::TransactionError,
     workers::WorkError,
 };
+use ottla_monitor::Unavailable;
 use ottla_storage::{AppendError, ReadError, StateStoreError};
 use tokio::task::JoinError;
 
@@ -101,6 +102,12 @@ impl From<TrimFailure> for Error {
 impl From<StateStoreError> for Error {
     fn from(error: StateStoreError) -> Self {
         Self::unavailable(error)
+    }
+}
+
+impl From<Unavailable> for Error {
+    fn from(Unavailable(why): Unavailable) -> Self {
+        Self::unavailable(why)
     }
 }
 

@@ -13,30 +13,27 @@ use ottla_engine::{
     queues::{named_outcomes, sum_outcomes},
     rules::{Operation, ResourceKind},
 };
+use ottla_monitor::{LagSnapshot, PEER_TIMEOUT};
 use ottla_storage::GroupKind;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{
-    Sees, complete, done,
+    Visible, complete, done,
     positions::{add_ends, ages_ms},
-    presence::{has_workers, queue_state},
-    ranked,
+    queues::queue_state,
+    ranked, with_lag,
 };
 use crate::{
-    cluster::{PATIENCE, peers::Peers},
-    lag::{LagSnapshot, with_lag},
-    reply::{Answer, Error},
+    cluster::owners::Owners,
+    reply::{Answer, Error, Reply},
     request::{CLUSTER, Query, Request},
 };
 
 pub(crate) async fn list(request: Request) -> Answer {
-    let survey = request.services.survey().await;
-    Ok(survey.missing().reply(list_groups(
-        &survey.lag,
-        &|kind, name| request.sees(kind, name),
-        &request.query,
-    )?))
+    let survey = request.services.monitor.survey().await;
+    let listing = list_groups(&survey.lag, &|kind, name| request.sees(kind, name), &request.query)?;
+    Ok(Reply::partial(&survey.missing(), listing))
 }
 
 pub(crate) async fn get(request: Request) -> Answer {
@@ -51,17 +48,18 @@ pub(crate) async fn get(request: Request) -> Answer {
         let broker = request.broker();
         let id = request.names[0].as_str();
         item["paused"] = broker.live_settings().queue_settings(id).is_paused.into();
-        let has_workers = has_workers(broker, &[(id.into(), Some(queue.members.len()))], &missing).await[0];
+        let queues = [(id.into(), Some(queue.members.len()))];
+        let has_workers = request.services.monitor.has_workers(&queues, &missing).await[0];
         item["has_workers"] = has_workers.into();
         item["queue_state"] =
-            queue_state(broker, id, has_workers, &missing, Instant::now() + PATIENCE).await.into();
+            queue_state(broker, id, has_workers, &missing, Instant::now() + PEER_TIMEOUT).await.into();
         positions.retain(|it| it.is_committed() && request.sees(ResourceKind::Topic, &it.topic));
         let ages = ages_ms(request.broker(), &Vec::from_iter(&positions), Some(0), &mut missing).await?;
         item["in_flight"] = positions.iter().map(|it| it.backlog?.in_flight).sum::<Option<i64>>().into();
         item["outcomes"] = outcomes(sum_outcomes(positions.iter().map(|it| it.outcomes)));
         item["oldest_ms"] = ages.into_iter().try_fold(0, |most: i64, age| Some(most.max(age?))).into();
     }
-    Ok(missing.reply(item))
+    Ok(Reply::partial(&missing, item))
 }
 
 pub(crate) async fn delete(request: Request) -> Answer {
@@ -98,10 +96,10 @@ pub(super) async fn find(request: &Request) -> Result<(Option<GroupDescription>,
 
 pub(super) fn check_coordinates(request: &Request, id: &str) -> Result<(), Error> {
     let broker = request.broker();
-    if broker.ownership().coordinates(id) { Ok(()) } else { Err(Peers::of(broker).not_coordinator(id)) }
+    if broker.ownership().coordinates(id) { Ok(()) } else { Err(Owners::of(broker).not_coordinator(id)) }
 }
 
-fn list_groups(snapshot: &LagSnapshot, sees: Sees<'_>, query: &Query) -> Result<Value, Error> {
+fn list_groups(snapshot: &LagSnapshot, sees: Visible<'_>, query: &Query) -> Result<Value, Error> {
     if let Some(error) = &snapshot.error {
         return Err(error.clone().into());
     }
@@ -149,7 +147,7 @@ fn describe(
     group: &GroupDescription,
     positions: &[Position],
     protocol: EmbeddedProtocol,
-    sees: Sees<'_>,
+    sees: Visible<'_>,
 ) -> Value {
     let member = |id: &MemberId,
                   instance: &Option<InstanceId>,
@@ -209,7 +207,7 @@ struct Counts {
 }
 
 impl Counts {
-    fn of(members: usize, topics: &[TopicLag], sees: Sees<'_>) -> Self {
+    fn of(members: usize, topics: &[TopicLag], sees: Visible<'_>) -> Self {
         let sees = |name: &str| sees(ResourceKind::Topic, name);
         let committed = topics.iter().filter(|it| it.has_commits && sees(&it.name));
         Self { members, topics: committed.count(), total: Total::of_topics(topics, &sees) }

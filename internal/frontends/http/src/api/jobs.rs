@@ -14,7 +14,6 @@ use super::done;
 use crate::{
     reply::{Answer, Error, Reply, holding},
     request::{Request, parse_json},
-    status,
 };
 
 const JOBS_MAX: u16 = 1000;
@@ -64,7 +63,7 @@ pub(crate) async fn receive(mut request: Request) -> Answer {
         let wait = Duration::from_millis(wait_ms);
         let received = request.services.workers.receive(&request.names[0], &topic, jobs_max, wait).await?;
         // The user may have lost a permission during the wait.
-        status::check_cluster(&request.services)?;
+        request.services.monitor.check_cluster()?;
         check_reads(&request, &topic.name)?;
         Ok(received.map_or_else(|| Reply::json(&json!({ "jobs": [] })), |it| reply(it, lock_ms(&request))))
     })))

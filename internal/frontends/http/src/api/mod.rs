@@ -1,6 +1,8 @@
 //! The JSON API of topics, records, groups, transactions, users and settings. Each handler asks for the same permissions, and
 //! writes the same audit lines, as the matching Kafka request.
 
+pub(crate) mod brokers;
+pub(crate) mod connections;
 pub(crate) mod dead_letters;
 pub(crate) mod deleted_topics;
 mod deletion_plan;
@@ -14,11 +16,11 @@ pub(crate) mod operator;
 pub(crate) mod pending_offsets;
 pub(crate) mod permissions;
 mod positions;
-pub(crate) mod presence;
 pub(crate) mod produce;
 pub(crate) mod queues;
 pub(crate) mod quotas;
 pub(crate) mod records;
+pub(crate) mod reports;
 pub(crate) mod scheduled;
 pub(crate) mod settings;
 pub(crate) mod topics;
@@ -28,7 +30,8 @@ pub(crate) mod waiting;
 
 use std::pin::Pin;
 
-use ottla_engine::rules::ResourceKind;
+use ottla_engine::lag::Total;
+use ottla_monitor::Visible;
 use serde_json::{Value, json};
 use tokio::task::{JoinHandle, spawn_local};
 
@@ -36,9 +39,6 @@ use crate::{
     reply::{Answer, Error, Reply},
     request::Query,
 };
-
-/// Whether the user may describe a topic or a group.
-type Sees<'a> = &'a dyn Fn(ResourceKind, &str) -> bool;
 
 /// Runs a change as a task, so that it is completed and audited even if the client leaves. The task must own the
 /// request, whose body holds its place among the running changes.
@@ -49,6 +49,18 @@ pub(crate) fn complete(change: Pin<Box<dyn Future<Output = Answer>>>) -> JoinHan
 /// The answer to a change that has no result.
 fn done() -> Answer {
     Ok(Reply::json(&json!({})))
+}
+
+/// Adds `lag` to an object of the API, and the fields that mark it as incomplete.
+fn with_lag(total: &Total, mut item: Value) -> Value {
+    item["lag"] = total.lag().into();
+    if total.is_incomplete() {
+        item["lag_incomplete"] = true.into();
+    }
+    if total.uncommitted > 0 {
+        item["uncommitted"] = total.uncommitted.into();
+    }
+    item
 }
 
 /// The place of an item in a list: a number and a text to sort by, and its index. One type keeps the binary small.

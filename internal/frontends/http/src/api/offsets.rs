@@ -12,6 +12,7 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
 };
 use ottla_health::reset::{Change, Move, Standing, scope};
+use ottla_monitor::Missing;
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex};
 use ottla_storage::{OffsetKey, OffsetRow, Shard, gaps::gaps_of};
 use serde::Deserialize;
@@ -27,10 +28,9 @@ use crate::{
     cluster::{
         calls::Detail,
         leaders::{self, Led},
-        peers::Peers,
+        owners::Owners,
     },
     memory::{UNCOUNTED_BYTES, try_reserve},
-    missing::Missing,
     partitions,
     reply::{Answer, Error, Reply},
     request::{Query, Request, parse_json},
@@ -113,7 +113,7 @@ fn page<'a>(
         let shown = Vec::from_iter(query.page(&mut ranks)?.iter().map(|rank| &positions[rank.2]));
         let ages = ages_ms(broker, &shown, None, &mut missing).await?;
         let mut items = Vec::new();
-        let peers = Peers::of(broker);
+        let owners = Owners::of(broker);
         for (position, age) in shown.into_iter().zip(ages) {
             let mut item = json!({
                 "topic": position.topic,
@@ -127,15 +127,15 @@ fn page<'a>(
                 item["in_flight"] = backlog.in_flight.into();
                 item["outcomes"] = outcomes(position.outcomes);
             }
-            if peers.shows_leaders {
+            if owners.shows_leaders {
                 let topic = find(&position.topic).ok().filter(|it| position.partition < it.partitions.len());
                 item["leader"] = topic
-                    .and_then(|it| peers.leader(Shard::of_log(it.partitions[position.partition].id())))
+                    .and_then(|it| owners.leader(Shard::of_log(it.partitions[position.partition].id())))
                     .into();
             }
             items.push(item);
         }
-        Ok(missing.reply(json!({ "total": ranks.len(), "items": items })))
+        Ok(Reply::partial(&missing, json!({ "total": ranks.len(), "items": items })))
     })
 }
 

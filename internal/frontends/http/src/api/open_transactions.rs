@@ -7,6 +7,7 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
     transactions::OpenInPartition,
 };
+use ottla_monitor::{PEER_TIMEOUT, led_bounds};
 use ottla_records::{Marker, Outcome};
 use ottla_storage::Shard;
 use serde::{Deserialize, Serialize};
@@ -14,7 +15,7 @@ use serde_json::json;
 
 use super::{complete, done, topics::find};
 use crate::{
-    cluster::{PATIENCE, peers::Peers},
+    cluster::owners::Owners,
     forward, partitions,
     reply::{Answer, Error, Reply},
     request::{CLUSTER, Request},
@@ -48,7 +49,8 @@ pub(crate) async fn list(request: Request) -> Answer {
     };
     topics
         .retain(|it| query.finds(&it.name) && request.allows(Operation::Read, ResourceKind::Topic, &it.name));
-    let asking = forward::parts_of::<Part>(&request, &Peers::of(broker).other_leaders(&topics), PATIENCE);
+    let asking =
+        forward::parts_of::<Part>(&request, &Owners::of(broker).other_leaders(&topics), PEER_TIMEOUT);
     let logs = || topics.iter().flat_map(|it| &it.partitions);
     let mut covered = logs().filter(|log| broker.ownership().leads(log)).count();
     let mut items = Vec::from_iter(
@@ -69,7 +71,7 @@ pub(crate) async fn list(request: Request) -> Answer {
     if covered != logs().count() {
         others.missing.add_leaderless();
     }
-    Ok(others.missing.reply(json!({ "total": total, "items": query.page(&mut items)? })))
+    Ok(Reply::partial(&others.missing, json!({ "total": total, "items": query.page(&mut items)? })))
 }
 
 /// Writes a marker, like WriteTxnMarkers.
@@ -91,7 +93,7 @@ pub(crate) async fn abort(request: Request) -> Answer {
         if let Some(leader) = forward::owner(&request, Shard::of_log(log.id())) {
             return forward::work_at(&request, leader).await;
         }
-        partitions::led_bounds(broker, log).ok_or_else(|| Peers::of(broker).not_leader(&topic, partition))?;
+        led_bounds(broker, log).ok_or_else(|| Owners::of(broker).not_leader(&topic, partition))?;
         let all = broker.transactions().open_transactions(std::slice::from_ref(&topic)).await?;
         let open = all.into_iter().find(|it| (it.partition, it.transaction.first.0) == (partition, offset));
         let open = open.ok_or_else(|| Error::not_found("no open transaction begins at this offset"))?;

@@ -1,6 +1,7 @@
 //! Adds to the positions of a group what only the leaders of their partitions know.
 
 use ottla_engine::{Broker, lag::Position};
+use ottla_monitor::Missing;
 use ottla_records::Offset;
 
 use crate::{
@@ -8,7 +9,6 @@ use crate::{
         calls::{Detail, Lookup},
         leaders,
     },
-    missing::Missing,
     reply::Error,
 };
 

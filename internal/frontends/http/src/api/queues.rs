@@ -4,30 +4,31 @@ use std::collections::BTreeMap;
 
 use hyper::StatusCode;
 use ottla_engine::{
+    Broker,
     delivery::{OpenLetters, count_open_letters},
     groups::GroupDescription,
     lag::{GroupLag, Total, UNKNOWN_STATE},
     queue_admin::{self, JobBound, PurgePlan, Purged, QueueAdminError},
+    queues::Progress,
     rules::{Operation, ResourceKind},
     settings::{DELIVERY_PAUSED, SettingChange, SettingChanges},
 };
+use ottla_health::queues::QueueLook;
+use ottla_monitor::{Missing, PEER_TIMEOUT, other_nodes};
 use ottla_storage::GroupKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::{
     complete,
     deletion_plan::{self, Confirm},
     done,
     groups::check_coordinates,
-    presence::{has_workers, queue_state},
-    ranked,
+    ranked, with_lag,
 };
 use crate::{
-    cluster::{PATIENCE, other_nodes},
     forward,
-    lag::with_lag,
     reply::{Answer, Error, Reply},
     request::{Request, parse_json},
 };
@@ -55,12 +56,12 @@ pub(crate) async fn list(request: Request) -> Answer {
     let broker = request.broker();
     let query = &request.query;
     let asking = forward::parts::<Vec<(String, OpenLetters)>>(&request);
-    let mut letters = count_open_letters(broker.delivery(), Instant::now() + PATIENCE / 2).await;
+    let mut letters = count_open_letters(broker.delivery(), Instant::now() + PEER_TIMEOUT / 2).await;
     letters.retain(|group, _| request.sees(ResourceKind::Group, group));
     if request.is_part() {
         return Reply::of(&Vec::from_iter(letters));
     }
-    let (survey, others) = tokio::join!(request.services.survey(), asking);
+    let (survey, others) = tokio::join!(request.services.monitor.survey(), asking);
     if let Some(error) = &survey.lag.error {
         return Err(error.clone().into());
     }
@@ -98,14 +99,14 @@ pub(crate) async fn list(request: Request) -> Answer {
         let members = |it: &Value| it["members"].as_u64().map(|count| count as usize);
         let queues =
             Vec::from_iter(page.iter().map(|it| (it["id"].as_str().unwrap_or("").into(), members(it))));
-        let answers = has_workers(broker, &queues, &missing).await;
-        let deadline = Instant::now() + PATIENCE;
+        let answers = request.services.monitor.has_workers(&queues, &missing).await;
+        let deadline = Instant::now() + PEER_TIMEOUT;
         for ((item, (id, _)), answer) in page.iter_mut().zip(&queues).zip(answers) {
             item["has_workers"] = answer.into();
             item["queue_state"] = queue_state(broker, id, answer, &missing, deadline).await.into();
         }
     }
-    Ok(missing.reply(listing))
+    Ok(Reply::partial(&missing, listing))
 }
 
 pub(crate) fn pause(request: Request) -> impl Future<Output = Answer> {
@@ -168,11 +169,11 @@ pub(crate) async fn purge(request: Request) -> Answer {
         let left = purged.partitions.saturating_sub(purged.purged_partitions);
         let mut answer = json!({ "purged": purged.jobs, "other_partitions": left });
         if left == 0 {
-            return Ok(others.missing.reply(answer));
+            return Ok(Reply::partial(&others.missing, answer));
         }
         let why = "a partition has no leader, or is not in the plan";
         answer["error"] = format!("{why}; jobs skipped so far: {}; try again", purged.jobs).into();
-        Ok(others.missing.reply(answer).with_status(StatusCode::SERVICE_UNAVAILABLE))
+        Ok(Reply::partial(&others.missing, answer).with_status(StatusCode::SERVICE_UNAVAILABLE))
     }))
     .await?
 }
@@ -183,13 +184,14 @@ async fn plan_purge(request: &Request) -> Answer {
     if request.is_part() {
         return Reply::of(&plan);
     }
-    let others = forward::parts_of::<PurgePlan>(request, &other_nodes(request.broker()), PATIENCE).await;
+    let others = forward::parts_of::<PurgePlan>(request, &other_nodes(request.broker()), PEER_TIMEOUT).await;
     for (_, part) in others.parts {
         plan.jobs = plan.jobs.saturating_add(part.jobs);
         plan.bounds.extend(part.bounds);
     }
     let left = plan.partitions.saturating_sub(plan.bounds.len());
-    Ok(others.missing.reply(json!({ "count": plan.jobs, "bounds": plan.bounds, "other_partitions": left })))
+    let answer = json!({ "count": plan.jobs, "bounds": plan.bounds, "other_partitions": left });
+    Ok(Reply::partial(&others.missing, answer))
 }
 
 pub(crate) async fn delete(request: Request) -> Answer {
@@ -237,4 +239,31 @@ impl From<QueueAdminError> for Error {
             QueueAdminError::Unavailable(_) => Self::unavailable(error),
         }
     }
+}
+
+/// The state of a queue, as `ottla queue list` shows it. `None` means unknown.
+///
+/// It asks the other leaders only if no broker is in `missing`.
+pub(super) async fn queue_state(
+    broker: &Broker,
+    id: &str,
+    has_workers: Option<bool>,
+    missing: &Missing,
+    deadline: Instant,
+) -> Option<&'static str> {
+    let progress = match missing.is_empty() {
+        true => timeout_at(deadline, broker.queues().progress_from_leaders(id)).await,
+        false => timeout_at(deadline, broker.queues().progress(id)).await,
+    };
+    let progress = progress.ok()?.ok()?;
+    let is_failing = progress.iter().any(Progress::is_failing);
+    // Only the leader of a partition knows its jobs in flight.
+    let is_complete = progress.iter().all(|it| it.in_flight.is_some());
+    let look = QueueLook {
+        has_topic: !progress.is_empty(),
+        is_paused: broker.live_settings().queue_settings(id).is_paused,
+        is_failing: (is_failing || is_complete).then_some(is_failing),
+        has_workers,
+    };
+    look.state()
 }

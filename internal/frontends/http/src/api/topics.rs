@@ -14,6 +14,7 @@ use ottla_engine::{
     settings::{TOPIC, describe_topic, letter_group, schedule_target},
 };
 use ottla_health::deletion::Plan;
+use ottla_monitor::{Extent, Others, Survey};
 use ottla_storage::{Log, Shard};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -23,15 +24,10 @@ use super::{
     deletion_plan::{self, Confirm},
     done, ranked,
     settings::{self, NewSettings},
+    with_lag,
 };
 use crate::{
-    cluster::{
-        calls::Detail,
-        leaders::{self, Extent},
-        peers::Peers,
-        survey::{Others, Survey},
-    },
-    lag::with_lag,
+    cluster::{calls::Detail, leaders, owners::Owners},
     reply::{Answer, Error, Reply},
     request::{CLUSTER, Request, parse_json},
 };
@@ -44,14 +40,14 @@ const GROUPS_SHOWN: usize = 5;
 pub(crate) async fn list(request: Request) -> Answer {
     // The survey must cover each of these topics.
     let topics = request.broker().topics();
-    let survey = request.services.survey().await;
+    let survey = request.services.monitor.survey().await;
     let all = Vec::from_iter(topics.all().map(|it| &**it));
-    Ok(survey.missing().reply(Usage::new(&request, &survey).list(&all)?))
+    Ok(Reply::partial(&survey.missing(), Usage::new(&request, &survey).list(&all)?))
 }
 
 pub(crate) async fn get(request: Request) -> Answer {
     let topic = find(&request, Operation::Describe, &request.names[0])?;
-    Ok(describe(&request, &topic, &request.services.survey().await))
+    Ok(describe(&request, &topic, &request.services.monitor.survey().await))
 }
 
 pub(crate) async fn partitions(request: Request) -> Answer {
@@ -60,7 +56,7 @@ pub(crate) async fn partitions(request: Request) -> Answer {
     let by_size = request.query.choice("sort", &["partition", "bytes"])? == "bytes";
     let (found, missing) = leaders::ask(broker, &leaders::lookups(&topic), &Detail::None).await?;
     let extent = |at: usize| found[at].map(|it| it.extent);
-    let peers = Peers::of(broker);
+    let owners = Owners::of(broker);
     let ranks = (0..found.len()).map(|at| (extent(at).filter(|_| by_size).map_or(-1, |it| it.bytes), "", at));
     let listing = ranked(&request.query, ranks.collect(), &|partition| {
         let extent = extent(partition);
@@ -71,12 +67,12 @@ pub(crate) async fn partitions(request: Request) -> Answer {
             "stable": extent.map(|it| it.stable),
             "bytes": extent.map(|it| it.bytes),
         });
-        if peers.shows_leaders {
-            item["leader"] = peers.leader(Shard::of_log(topic.partitions[partition].id())).into();
+        if owners.shows_leaders {
+            item["leader"] = owners.leader(Shard::of_log(topic.partitions[partition].id())).into();
         }
         item
     });
-    Ok(missing.reply(listing?))
+    Ok(Reply::partial(&missing, listing?))
 }
 
 pub(crate) async fn create(request: Request) -> Answer {
@@ -245,7 +241,7 @@ fn describe(request: &Request, topic: &Topic, survey: &Survey) -> Reply {
     let broker = request.broker().settings();
     let described = given.into_iter().flat_map(|given| describe_topic(given, &broker));
     item["settings"] = described.map(|it| settings::item(TOPIC, &it)).collect();
-    survey.missing().reply(item)
+    Reply::partial(&survey.missing(), item)
 }
 
 #[derive(Deserialize)]
@@ -348,7 +344,7 @@ impl<'a> Usage<'a> {
         let broker = self.request.broker();
         let extents = topic.partitions.iter().map(|log| Some((self.others.extent(broker, log)?, &**log)));
         let Some(extents) = extents.collect::<Option<Vec<_>>>() else { return Sums::default() };
-        let own = self.request.services.rates.of_topic(topic.id);
+        let own = self.request.services.monitor.rates.of_topic(topic.id);
         let others = self.others.rates(topic);
         let sums = Sums::of(&extents, (own.0 + others.0, own.1 + others.1));
         // Any broker may serve the consumers of a partition.
@@ -388,7 +384,7 @@ impl<'a> Usage<'a> {
             let led = topic.partitions.iter().filter_map(|log| Some((Extent::of(broker, log)?, &**log)));
             let led = Vec::from_iter(led);
             item["led"] = json!({ "partitions": led.len() });
-            Sums::of(&led, self.request.services.rates.of_topic(topic.id)).write(&mut item["led"]);
+            Sums::of(&led, self.request.services.monitor.rates.of_topic(topic.id)).write(&mut item["led"]);
         }
         with_lag(&self.total(topic), item)
     }

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 
 use super::{complete, done, ranked_list};
 use crate::{
-    cluster::peers::Peers,
+    cluster::owners::Owners,
     memory::{UNCOUNTED_BYTES, try_reserve},
     reply::{Answer, Error, Reply},
     request::{Request, parse_json},
@@ -119,7 +119,7 @@ async fn find(request: &Request) -> Result<Transaction, Error> {
     let id = &request.names[0];
     request.check(Operation::Describe, ResourceKind::TransactionalId, id)?;
     match request.broker().transactions().describe_transaction(id).await {
-        Err(TransactionError::Moved) => Err(Peers::of(request.broker()).not_transaction_coordinator(id)),
+        Err(TransactionError::Moved) => Err(Owners::of(request.broker()).not_transaction_coordinator(id)),
         found => found?.ok_or_else(|| Error::not_found(format!("there is no transactional id {id:?}"))),
     }
 }

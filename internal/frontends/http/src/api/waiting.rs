@@ -4,6 +4,7 @@ use ottla_engine::{
     delivery::{Obstacle, Waiting},
     rules::ResourceKind,
 };
+use ottla_monitor::waiting_kind;
 use serde_json::{Value, json};
 
 use super::ranked_list;
@@ -20,15 +21,10 @@ pub(crate) async fn list(request: Request) -> Answer {
     ranked_list(query, ranks.collect(), &|at| to_json(&waiting[at]))
 }
 
-/// The word for a kind in the API and in labels.
-pub(crate) fn kind(has_dead_letters: bool) -> &'static str {
-    if has_dead_letters { "dead_letters" } else { "scheduled" }
-}
-
 pub(super) fn to_json(waiting: &Waiting) -> Value {
     json!({
         "topic": waiting.topic,
-        "kind": kind(waiting.has_dead_letters),
+        "kind": waiting_kind(waiting.has_dead_letters),
         "records": waiting.records,
         "bytes": waiting.bytes,
         "first_due": waiting.first_due.0,

@@ -6,22 +6,17 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes};
 use hyper::StatusCode;
-use ottla_budget::Reservation;
 use ottla_engine::{Broker, workers::LeaderCall};
+use ottla_monitor::{Answers, Asking, Missing, PEER_TIMEOUT, Peers, Report, SentAlerts, Share, other_nodes};
 use ottla_storage::{BoxFuture, PeerError, PeerService};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
 use crate::{
-    alerts::Ledger,
     memory::{UNCOUNTED_BYTES, try_reserve},
-    missing::Missing,
     reply::Error,
 };
-
-/// How long a broker waits for the figures of another.
-pub(crate) const PATIENCE: Duration = Duration::from_millis(1500);
 
 #[derive(Deserialize, Serialize)]
 pub(crate) enum Question {
@@ -32,22 +27,28 @@ pub(crate) enum Question {
     Jobs(LeaderCall),
     /// Asks which of these queues have HTTP workers.
     HttpWorkers(Vec<Arc<str>>),
-    /// Asks for the faults of a broker, with the id and the ledger of the one that sends alerts.
-    Alerts(i32, Ledger),
+    /// Asks for the faults of a broker, with the id of the one that sends alerts, and what that one has sent.
+    Alerts(i32, SentAlerts),
 }
 
-/// The answers of several brokers.
-pub(crate) struct Answers<T> {
-    /// Each with its broker.
-    pub(crate) parts: Vec<(i32, T)>,
-    pub(crate) missing: Missing,
-    _memory: Vec<Reservation>,
-}
+/// Asks for the monitor.
+pub(crate) struct OtherBrokers;
 
-/// The node ids of all other brokers.
-pub(crate) fn other_nodes(broker: &Broker) -> Vec<i32> {
-    let me = broker.settings().node_id;
-    broker.ownership().view().nodes.iter().map(|node| node.id).filter(|id| *id != me).collect()
+impl Peers for OtherBrokers {
+    fn survey(&self, broker: &Broker) -> Asking<Share> {
+        let mut questions = other_nodes(broker).into_iter().map(|node| (node, Question::Survey));
+        Box::pin(ask_each(broker, &mut questions, PEER_TIMEOUT))
+    }
+
+    fn alerts(&self, broker: &Broker, sent: &SentAlerts, timeout: Duration) -> Asking<(Report, SentAlerts)> {
+        let question = |node| (node, Question::Alerts(broker.settings().node_id, sent.clone()));
+        Box::pin(ask_each(broker, &mut other_nodes(broker).into_iter().map(question), timeout))
+    }
+
+    fn http_workers(&self, broker: &Broker, nodes: &[i32], queues: &[Arc<str>]) -> Asking<Vec<Arc<str>>> {
+        let mut questions = nodes.iter().map(|node| (*node, Question::HttpWorkers(queues.into())));
+        Box::pin(ask_each(broker, &mut questions, PEER_TIMEOUT))
+    }
 }
 
 /// Sends a question at once. The error says why there is no answer.
@@ -108,7 +109,7 @@ pub(crate) fn ask_each<T: DeserializeOwned>(
                 Err(error) => missing.add(Some(node), error.message),
             }
         }
-        Answers { parts, missing, _memory: held }
+        Answers { parts, missing, held }
     }
 }
 
@@ -150,7 +151,7 @@ pub(crate) struct Passed {
 /// A topic, a partition, and the offset for [`Detail::UnreadTime`].
 pub(crate) type Lookup = (Arc<str>, usize, i64);
 
-/// The details that a leader looks up besides the [`Extent`](super::leaders::Extent).
+/// The details that a leader looks up besides the [`Extent`](ottla_monitor::Extent).
 #[derive(Clone, Deserialize, Serialize)]
 pub(crate) enum Detail {
     None,

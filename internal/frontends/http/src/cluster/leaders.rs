@@ -2,10 +2,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 
@@ -14,17 +11,17 @@ use ottla_engine::{
     lag::{Backlog, first_unread_time},
     read::look_up_all,
 };
+use ottla_monitor::{Extent, Missing, PEER_TIMEOUT};
 use ottla_records::{Offset, TimestampMs};
-use ottla_storage::{Log, Shard, TimeQuery, gaps::gaps_of};
+use ottla_storage::{Shard, TimeQuery};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
 use super::{
-    PATIENCE,
     calls::{Detail, Lookup, Question, ask_each},
-    peers::Peers,
+    owners::Owners,
 };
-use crate::{missing::Missing, partitions::led_bounds, reply::Error};
+use crate::reply::Error;
 
 /// A leader begins to read no further time of a record after the first duration, and gives up on a read after the second.
 const TIMES_PATIENCE: (Duration, Duration) = (Duration::from_millis(150), Duration::from_secs(1));
@@ -32,16 +29,6 @@ const TIMES_PATIENCE: (Duration, Duration) = (Duration::from_millis(150), Durati
 const BUCKET_TIMES_PATIENCE: Duration = Duration::from_millis(600);
 /// How long a leader may search its partitions for a time.
 const SEARCH_PATIENCE: Duration = Duration::from_secs(20);
-
-/// The offsets and the size of a partition.
-#[derive(Clone, Copy, Default, Deserialize, Serialize)]
-#[serde(from = "[i64; 4]", into = "[i64; 4]")]
-pub(crate) struct Extent {
-    pub(crate) start: i64,
-    pub(crate) end: i64,
-    pub(crate) stable: i64,
-    pub(crate) bytes: i64,
-}
 
 /// A leader's answer for one partition.
 #[derive(Clone, Copy, Deserialize, Serialize)]
@@ -53,38 +40,6 @@ pub(crate) struct Led {
     /// The time or the offset that the [`Detail`] asks for.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) found: Option<i64>,
-}
-
-impl Extent {
-    /// `None` unless this broker leads the log.
-    pub(crate) fn of(broker: &Broker, log: &Arc<dyn Log>) -> Option<Self> {
-        // A log that moves away has the size 0, so the size is read first.
-        let bytes = log.size() as i64;
-        let bounds = led_bounds(broker, log)?;
-        Some(Self {
-            start: bounds.log_start.0,
-            end: bounds.high_watermark.0,
-            stable: bounds.last_stable.0,
-            bytes,
-        })
-    }
-
-    pub(crate) fn records(&self, log: &dyn Log) -> i64 {
-        gaps_of(log).records(self.start..self.end)
-    }
-}
-
-/// Differences have fewer digits than offsets.
-impl From<Extent> for [i64; 4] {
-    fn from(it: Extent) -> Self {
-        [it.end, it.end.saturating_sub(it.start), it.end.saturating_sub(it.stable), it.bytes]
-    }
-}
-
-impl From<[i64; 4]> for Extent {
-    fn from([end, records, unstable, bytes]: [i64; 4]) -> Self {
-        Self { start: end.saturating_sub(records), end, stable: end.saturating_sub(unstable), bytes }
-    }
 }
 
 /// All partitions of a topic.
@@ -99,15 +54,15 @@ pub(crate) async fn ask(
     detail: &Detail,
 ) -> Result<(Vec<Option<Led>>, Missing), Error> {
     let topics = broker.topics();
-    let peers = Peers::of(broker);
+    let owners = Owners::of(broker);
     let mut by_leader = BTreeMap::<_, Vec<_>>::new();
     let log = |(name, partition, _): &Lookup| topics.named(name)?.partitions.get(*partition);
     for (at, lookup) in lookups.iter().enumerate() {
-        if let Some(node) = log(lookup).and_then(|log| peers.other_leader(Shard::of_log(log.id()))) {
+        if let Some(node) = log(lookup).and_then(|log| owners.other_leader(Shard::of_log(log.id()))) {
             by_leader.entry(node).or_default().push(at);
         }
     }
-    let patience = if matches!(detail, Detail::OffsetAt(_)) { SEARCH_PATIENCE } else { PATIENCE };
+    let patience = if matches!(detail, Detail::OffsetAt(_)) { SEARCH_PATIENCE } else { PEER_TIMEOUT };
     let mut questions = by_leader.iter().map(|(node, indexes)| {
         (*node, Question::Partitions(indexes.iter().map(|at| lookups[*at].clone()).collect(), detail.clone()))
     });
@@ -131,11 +86,11 @@ pub(crate) async fn require(broker: &Broker, lookups: &[Lookup], detail: &Detail
         let Some(topic) = topics.named(name).filter(|it| *partition < it.partitions.len()) else {
             return Error::not_found("the topic has been deleted");
         };
-        let peers = Peers::of(broker);
-        let leader = peers.other_leader(Shard::of_log(topic.partitions[*partition].id()));
+        let owners = Owners::of(broker);
+        let leader = owners.other_leader(Shard::of_log(topic.partitions[*partition].id()));
         match missing.brokers().find(|(node, _)| Some(*node) == leader) {
             Some((_, why)) => Error::unavailable(why),
-            None => peers.not_leader(topic, *partition),
+            None => owners.not_leader(topic, *partition),
         }
     };
     all.into_iter().zip(lookups).map(|(led, lookup)| led.ok_or_else(|| failure(lookup))).collect()

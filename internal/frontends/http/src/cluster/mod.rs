@@ -2,17 +2,13 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `peers` | the other brokers, and what they lead |
-//! | `calls` | asks them |
+//! | `owners` | which broker serves a partition or a group |
+//! | `calls` | asks the other brokers, also for the monitor |
 //! | `leaders` | the current figures of some partitions |
-//! | `survey` | the cached figures of all partitions and groups, for lists |
 //!
 //! Invariants: only a client's request or the sender of alerts causes calls, and `/metrics` causes none. A request is passed on at
 //! most once. A sum with an unknown part is `null`.
 
 pub(crate) mod calls;
 pub(crate) mod leaders;
-pub(crate) mod peers;
-pub(crate) mod survey;
-
-pub(crate) use self::calls::{Answers, PATIENCE, other_nodes};
+pub(crate) mod owners;

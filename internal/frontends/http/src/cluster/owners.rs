@@ -1,4 +1,4 @@
-//! The other brokers of a cluster, and the errors for partitions and groups that they serve.
+//! Which broker serves a partition or a group, and the errors if another one does.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -11,14 +11,14 @@ use crate::reply::Error;
 pub(crate) const TAKEOVER_PATIENCE: Duration = Duration::from_secs(15);
 
 /// The cluster at one moment.
-pub(crate) struct Peers {
+pub(crate) struct Owners {
     view: Arc<ClusterView>,
     me: i32,
     /// If leaders never change, the API leaves out the fields that name them.
     pub(crate) shows_leaders: bool,
 }
 
-impl Peers {
+impl Owners {
     pub(crate) fn of(broker: &Broker) -> Self {
         Self {
             view: broker.ownership().view(),

@@ -1,8 +1,8 @@
 //! The doctor's report, and its three formats. The form for people shortens long lists; the others are complete.
 
-use ottla_health::{Cause, Severity, disk::DISK_ALMOST_FULL};
+use ottla_health::{Cause, Finding, Severity, disk::DISK_ALMOST_FULL};
 pub use ottla_text::amounts::counted;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::{
     table::{self, Format},
@@ -52,7 +52,7 @@ pub struct Check {
     summary: String,
     notes: Vec<String>,
     skipped: Vec<String>,
-    findings: Vec<Finding>,
+    findings: Vec<Cases>,
     /// Whether its warnings are about the future, and so leave the exit code at 0.
     #[serde(skip)]
     warns_early: bool,
@@ -65,26 +65,14 @@ pub struct Report {
     checks: Vec<Check>,
 }
 
-/// A fault with all its cases.
-#[derive(Debug, Serialize)]
-struct Finding {
-    #[serde(flatten)]
-    fault: Fault<String>,
-    cases: Vec<Case>,
-}
-
-#[derive(Debug, Serialize)]
-struct Case {
-    subject: String,
-    detail: String,
-    command: String,
-}
+/// The findings of one fault. There is at least one.
+#[derive(Debug)]
+struct Cases(Vec<Finding>);
 
 impl Fault {
     /// A fault that brokers report too.
     pub fn of(&Cause { code, severity, what, why, fix, .. }: &Cause) -> Self {
-        let severity = if severity == Severity::Problem { Status::Problem } else { Status::Warning };
-        Self { code, severity, what, why, fix }
+        Self { code, severity: Status::of(severity), what, why, fix }
     }
 }
 
@@ -123,7 +111,7 @@ impl Check {
     }
 
     pub(super) fn has_found(&self, code: &str) -> bool {
-        self.findings.iter().any(|it| it.fault.code == code)
+        self.findings.iter().any(|it| it.first().code == code)
     }
 
     /// Records why parts of the check did not run.
@@ -148,17 +136,21 @@ impl Check {
     /// Adds a case of a fault.
     pub fn find(&mut self, fault: &Fault<impl AsRef<str>>, subject: &str, detail: String, command: String) {
         self.status = self.status.max(fault.severity);
-        let case = Case { subject: subject.into(), detail, command };
         let [code, what, why, fix] = [&fault.code, &fault.what, &fault.why, &fault.fix].map(AsRef::as_ref);
         // Scripts know one code for a disk that is full or almost full.
         let code = if code == DISK_ALMOST_FULL.code { "disk-full" } else { code };
-        match self.findings.iter_mut().find(|it| it.fault.code == code && it.fault.what == what) {
-            Some(finding) => finding.cases.push(case),
-            None => {
-                let [code, what, why, fix] = [code, what, why, fix].map(String::from);
-                let fault = Fault { code, severity: fault.severity, what, why, fix };
-                self.findings.push(Finding { fault, cases: vec![case] });
-            }
+        let [code, what, why, fix, subject] = [code, what, why, fix, subject].map(String::from);
+        let severity = if fault.severity == Status::Problem { Severity::Problem } else { Severity::Warning };
+        let command = Some(command).filter(|it| !it.is_empty());
+        let finding =
+            Finding { code, severity, what, why, fix, subject, detail, command, ..Finding::default() };
+        match self
+            .findings
+            .iter_mut()
+            .find(|it| it.first().code == finding.code && it.first().what == finding.what)
+        {
+            Some(cases) => cases.0.push(finding),
+            None => self.findings.push(Cases(vec![finding])),
         }
     }
 
@@ -180,11 +172,8 @@ impl Check {
         let mut text = line(self.status.name(), &[&self.summary]);
         text.extend(self.notes.iter().map(|it| line("note", &[it])));
         text.extend(self.skipped.iter().map(|it| line("not-checked", &[it])));
-        for Finding { fault, cases } in &self.findings {
-            text.extend(
-                cases.iter().map(|it| line("finding", &[&fault.code, &it.subject, &it.detail, &it.command])),
-            );
-        }
+        let findings = self.findings.iter().flat_map(|it| &it.0);
+        text.extend(findings.map(|it| line("finding", &[&it.code, &it.subject, &it.detail, command(it)])));
         text
     }
 }
@@ -229,9 +218,9 @@ impl Report {
     fn for_people(&self, width: usize) -> String {
         let mut text: String = self.checks.iter().map(|it| it.for_people(width)).collect();
         let mut totals = Vec::new();
-        for severity in [Status::Problem, Status::Warning] {
+        for severity in [Severity::Problem, Severity::Warning] {
             let findings =
-                self.checks.iter().flat_map(|it| &it.findings).filter(|it| it.fault.severity == severity);
+                self.checks.iter().flat_map(|it| &it.findings).filter(|it| it.first().severity == severity);
             let findings: Vec<_> = findings.map(|it| it.for_people(width)).collect();
             totals.extend((!findings.is_empty()).then(|| counted(findings.len(), severity.name())));
             text.extend(findings);
@@ -251,16 +240,21 @@ impl Report {
     }
 }
 
-impl Finding {
+impl Cases {
+    fn first(&self) -> &Finding {
+        &self.0[0]
+    }
+
     fn for_people(&self, width: usize) -> String {
-        let Fault { severity, what, why, fix, .. } = &self.fault;
+        let Finding { severity, what, why, fix, .. } = self.first();
+        let severity = Status::of(*severity);
         let mut text = format!("\n{}: {}", severity.styled(severity.name()), wrapped(what, 9, width));
-        for line in shortened(self.cases.iter().map(|it| format!("{}: {}", it.subject, it.detail))) {
+        for line in shortened(self.0.iter().map(|it| format!("{}: {}", it.subject, it.detail))) {
             text += &format!("  - {}", wrapped(&line, 4, width));
         }
         text += &format!("  Why: {}  Fix: {}", wrapped(why, 7, width), wrapped(fix, 7, width));
         let mut commands: Vec<_> =
-            self.cases.iter().take(LINES_MAX).map(|it| &it.command).filter(|it| !it.is_empty()).collect();
+            self.0.iter().take(LINES_MAX).filter_map(|it| it.command.as_ref()).collect();
         commands.dedup();
         // A command stays on one line, so that it can be copied.
         text.extend(commands.iter().map(|it| format!("    {}\n", styled(Style::Bold, &escaped(it)))));
@@ -268,7 +262,36 @@ impl Finding {
     }
 }
 
+/// The JSON has the texts of the fault once, and then its cases.
+impl Serialize for Cases {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        #[derive(Serialize)]
+        struct Shown<'a> {
+            #[serde(flatten)]
+            fault: Fault<&'a String>,
+            cases: Vec<Case<'a>>,
+        }
+
+        #[derive(Serialize)]
+        struct Case<'a> {
+            subject: &'a str,
+            detail: &'a str,
+            command: &'a str,
+        }
+
+        let Finding { code, severity, what, why, fix, .. } = self.first();
+        let fault = Fault { code, severity: Status::of(*severity), what, why, fix };
+        let cases =
+            self.0.iter().map(|it| Case { subject: &it.subject, detail: &it.detail, command: command(it) });
+        Shown { fault, cases: cases.collect() }.serialize(serializer)
+    }
+}
+
 impl Status {
+    fn of(severity: Severity) -> Self {
+        if severity == Severity::Problem { Self::Problem } else { Self::Warning }
+    }
+
     fn name(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -285,6 +308,10 @@ impl Status {
             Self::Problem => styled(Style::Red, text),
         }
     }
+}
+
+fn command(finding: &Finding) -> &str {
+    finding.command.as_deref().unwrap_or_default()
 }
 
 fn shortened(lines: impl ExactSizeIterator<Item = String>) -> impl Iterator<Item = String> {

@@ -8,11 +8,11 @@ use std::{
     mem,
 };
 
-use ottla_health::{Weight, by_importance};
+use ottla_health::{Finding, Weight, by_importance};
 use ottla_storage::conditions::{Fingerprint, fingerprint};
 
-use super::{CALM_MIN, Entry, Ledger, MEMORY, Told, fold::Fold, key, rank};
-use crate::alerts::finding::{Finding, Report};
+use super::{CALM_MIN, Entry, MEMORY, SentAlerts, Told, fold::Fold, key, rank};
+use crate::alerts::Report;
 
 /// Further cases of a code share one entry. A code also keeps at most so many entries that have ended.
 pub(super) const CASES_MAX: usize = 20;
@@ -26,7 +26,7 @@ struct Present<'a> {
     finding: &'a Finding,
 }
 
-impl Ledger {
+impl SentAlerts {
     /// Notes the findings of one code, and folds the cases for which it has no entries left.
     pub(super) fn observe_cases(&mut self, code: &str, findings: &[&Finding], report: &Report, now: i64) {
         let at = self.entries.iter().position(|it| key(&it.finding) == (code, None));

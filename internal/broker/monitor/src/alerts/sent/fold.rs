@@ -1,11 +1,11 @@
-//! The cases of a code that share one entry of the ledger. Their fingerprints tell a new case from those that the operator knows.
+//! The cases of a code that share one entry. Their fingerprints tell a new case from those that the operator knows.
 
 use std::{cmp::Reverse, collections::BTreeMap, mem};
 
 use ottla_storage::conditions::Fingerprint;
 use serde::{Deserialize, Serialize};
 
-use crate::alerts::finding::has_grown;
+use super::has_grown;
 
 /// The most cases that a fold remembers although the last report lacks them. The brokers limit the others.
 pub(super) const ABSENT_MAX: usize = 1000;

@@ -1,6 +1,13 @@
 //! Decides what the operator hears, and when. It does no I/O, and its times are milliseconds of the wall clock.
 //!
-//! The ledger has no queue of messages. Each entry compares what the operator was told with what is true now, so a receiver that
+//! An alert is sent again in these cases:
+//!
+//! - It has lasted for [`REMINDER_INTERVAL`] since its last message: see [`Entry::change`].
+//! - It has [become worse](is_worse), or it returns after it has ended or become quiet: see [`Entry::note`].
+//! - It remains after a restore, or `alert.url` has changed: see [`SentAlerts::observe`] and [`SentAlerts::address_to`].
+//! - The receiver has not taken its message. `rounds.rs` has the waits between the attempts.
+//!
+//! There is no queue of messages. Each entry compares what the operator was told with what is true now, so a receiver that
 //! was down gets one message with everything that it has missed.
 
 mod cases;
@@ -8,6 +15,7 @@ mod fold;
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
+use ottla_health::{Finding, Severity};
 use ottla_records::crc::crc32c;
 use ottla_storage::conditions::fingerprint;
 use serde::{Deserialize, Serialize};
@@ -15,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use self::fold::Fold;
 use super::{
     ends::{Absence, absence},
-    finding::{Finding, Report},
+    report::Report,
 };
 
 const MINUTE: i64 = 60_000;
@@ -25,6 +33,8 @@ const CALM_MAX: i64 = 60 * MINUTE;
 /// How long an entry remembers a case that has ended, in case it returns.
 const MEMORY: i64 = 2 * CALM_MAX;
 const REMINDER_INTERVAL: i64 = 48 * 60 * MINUTE;
+/// A fault that has grown by this factor is reported again.
+const WORSE_FACTOR: u64 = 10;
 /// One fault often raises several conditions. A message waits while new cases keep coming, but no longer than this.
 const GATHERING_MAX: i64 = 30_000;
 /// After a burst of this many messages, one more goes out in each interval. A new kind of problem does not wait for that.
@@ -46,22 +56,22 @@ const STAGES: [&[&str]; 2] = [
     &["backup-fails", "backup-behind"],
 ];
 
-/// It survives restarts, and passes between the brokers of a cluster.
+/// What the operator has heard. It survives restarts, and passes between the brokers of a cluster.
 #[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub(crate) struct Ledger {
+pub struct SentAlerts {
     entries: Vec<Entry>,
     /// The time at which a whole burst is allowed again.
     rested_at: i64,
     /// The checksum of the URL to which the entries were reported.
     receiver: u32,
-    /// How many rounds the senders have run with this ledger. Of two ledgers in a cluster, the one with more rounds is newer.
+    /// How many rounds the senders have run. Of two copies in a cluster, the one with more rounds is newer.
     rounds: u64,
     /// Whether the receiver has not taken the last message.
     is_undelivered: bool,
 }
 
-/// Changes whenever a ledger is worth saving.
+/// Changes whenever the sent alerts are worth saving.
 pub(crate) type Summary = (i64, [usize; 5]);
 
 #[derive(Clone, Deserialize, Serialize)]
@@ -93,7 +103,7 @@ enum Told {
 }
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) enum Change {
+pub enum Change {
     Begun,
     /// A reminder.
     Lasts,
@@ -116,11 +126,20 @@ fn rank(finding: &Finding) -> Option<usize> {
 }
 
 /// A message names only the first cases of a code, so the largest come first.
-fn place_in_message(it: &Finding) -> impl Ord {
-    (!it.is_problem, &it.code, it.expires, it.folded > 0, Reverse(it.size), &it.subject)
+fn order_in_message(it: &Finding) -> impl Ord {
+    (Reverse(it.severity), &it.code, it.expires, it.folded > 0, Reverse(it.size), &it.subject)
 }
 
-impl Ledger {
+/// Whether the operator, who has heard `told`, should hear of this state too.
+fn is_worse(finding: &Finding, told: &Finding) -> bool {
+    (finding.code == told.code && has_grown(finding.size, told.size)) || finding.severity > told.severity
+}
+
+fn has_grown(size: u64, told_size: u64) -> bool {
+    told_size > 0 && size / WORSE_FACTOR >= told_size
+}
+
+impl SentAlerts {
     /// Starts again if the URL has changed, because the new receiver has heard nothing.
     pub(crate) fn address_to(&mut self, url: &str) {
         let receiver = crc32c(url.as_bytes());
@@ -129,8 +148,8 @@ impl Ledger {
         }
     }
 
-    /// Combines the ledgers of two brokers. It keeps the newer one, or this one if both are equally new. It then adds the open cases
-    /// that only the other ledger has reported, because both brokers may have sent messages.
+    /// Combines the copies of two brokers. It keeps the newer one, or this one if both are equally new. It then adds the open cases
+    /// that only the other copy has reported, because both brokers may have sent messages.
     pub(crate) fn merge(self, other: Self) -> Self {
         if self.receiver != other.receiver {
             return self;
@@ -147,7 +166,7 @@ impl Ledger {
     }
 
     /// Compares the entries with the present faults.
-    pub(crate) fn observe(&mut self, report: &Report, now: i64) {
+    pub fn observe(&mut self, report: &Report, now: i64) {
         self.follow_clock(now);
         self.forget_ended(now);
         if report.findings.iter().any(|it| it.code == RESTORED && !self.has(it)) {
@@ -182,13 +201,13 @@ impl Ledger {
     }
 
     /// Like [`due`](Self::due), but it does not wait for further cases.
-    pub(crate) fn due_at_once(&self, now: i64) -> Vec<(Change, Finding)> {
+    pub fn due_at_once(&self, now: i64) -> Vec<(Change, Finding)> {
         let is_known = |code: &str| {
             self.entries.iter().any(|it| it.finding.code == code && matches!(it.told, Told::Lasts(..)))
         };
-        let is_urgent = self
-            .untold()
-            .any(|(_, it)| it.finding.is_problem && it.calm == CALM_MIN && !is_known(&it.finding.code));
+        let is_urgent = self.untold().any(|(_, it)| {
+            it.finding.severity == Severity::Problem && it.calm == CALM_MIN && !is_known(&it.finding.code)
+        });
         if self.rested_at > now + (BURST - 1) * MESSAGE_INTERVAL && !is_urgent {
             return Vec::new();
         }
@@ -196,7 +215,7 @@ impl Ledger {
             self.entries.iter().filter_map(|it| Some((it.change(now)?, it.told_finding(now)))),
         );
         changes.sort_by(|(one, first), (other, second)| {
-            one.cmp(other).then_with(|| place_in_message(first).cmp(&place_in_message(second)))
+            one.cmp(other).then_with(|| order_in_message(first).cmp(&order_in_message(second)))
         });
         changes
     }
@@ -222,7 +241,7 @@ impl Ledger {
         self.is_undelivered = true;
     }
 
-    /// Whether changes wait for a receiver that has failed. All brokers of a cluster learn this with the ledger.
+    /// Whether changes wait for a receiver that has failed. All brokers of a cluster learn this with their copy.
     pub(crate) fn is_undelivered(&self) -> bool {
         self.is_undelivered
     }
@@ -300,7 +319,7 @@ impl Entry {
     fn note(&mut self, finding: Finding, now: i64) {
         match &mut self.told {
             Told::Ended => (self.told, self.calm) = (Told::Nothing(now), (2 * self.calm).min(CALM_MAX)),
-            Told::Lasts(_, told) if self.is_quiet || finding.is_worse_than(told) => {
+            Told::Lasts(_, told) if self.is_quiet || is_worse(&finding, told) => {
                 self.told = Told::Nothing(now)
             }
             // The first known size is the measure for later ones.
@@ -335,7 +354,7 @@ impl Entry {
                 self.seen_at = now;
                 self.is_quiet = true;
             }
-            // The entry stays for a while, or the ledger of another broker would bring it back.
+            // The entry stays for a while, or the copy of another broker would bring it back.
             Absence::Replaced if now >= self.seen_at + self.calm => {
                 self.end();
                 self.seen_at = now;

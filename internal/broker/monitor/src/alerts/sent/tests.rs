@@ -4,7 +4,7 @@ fn case(code: &str, subject: &str) -> Finding {
     Finding {
         code: code.into(),
         subject: subject.into(),
-        is_problem: code == "disk-full",
+        severity: if code == "disk-full" { Severity::Problem } else { Severity::Warning },
         broker: Some(2),
         run: 1,
         ..Finding::default()
@@ -17,15 +17,15 @@ fn report(findings: impl IntoIterator<Item = Finding>) -> Report {
 
 /// Runs a round every 10 s with a receiver that works. Returns the second of each message, its first change, and its cases.
 fn run(
-    ledger: &mut Ledger,
+    sent: &mut SentAlerts,
     seconds: std::ops::Range<i64>,
     at: impl Fn(i64) -> Report,
 ) -> Vec<(i64, Change, String, usize)> {
     let round = |second: i64| {
-        ledger.observe(&at(second), second * 1000);
-        let changes = ledger.due(second * 1000);
+        sent.observe(&at(second), second * 1000);
+        let changes = sent.due(second * 1000);
         let (change, first) = changes.first()?;
-        ledger.confirm(second * 1000);
+        sent.confirm(second * 1000);
         Some((second, *change, first.code.clone(), changes.iter().map(|it| it.1.folded.max(1)).sum()))
     };
     seconds.step_by(10).filter_map(round).collect()
@@ -35,7 +35,7 @@ fn run(
 fn a_thousand_cases_make_one_message_and_one_more_at_their_end() {
     let stuck =
         |second| report((0..1000).filter(|_| second < 600).map(|it| case("group-stuck", &format!("g{it}"))));
-    let messages = run(&mut Ledger::default(), 0..9000, stuck);
+    let messages = run(&mut SentAlerts::default(), 0..9000, stuck);
     assert_eq!(messages, [(10, Begun, "group-stuck".into(), 1000), (650, Ended, "group-stuck".into(), 1000)]);
 }
 
@@ -46,7 +46,7 @@ fn the_stages_of_a_fault_are_told_only_when_they_get_worse() {
         100..300 => report([case("refused-storage", "orders"), case("disk-full", "")]),
         _ => report([]),
     };
-    let messages = run(&mut Ledger::default(), 0..1000, disk);
+    let messages = run(&mut SentAlerts::default(), 0..1000, disk);
     let expected = [(10, Begun, "disk-almost-full"), (110, Begun, "disk-full"), (450, Ended, "disk-full")];
     assert_eq!(messages, expected.map(|(second, change, code)| (second, change, code.into(), 1)));
 }
@@ -55,19 +55,18 @@ fn the_stages_of_a_fault_are_told_only_when_they_get_worse() {
 fn a_flapping_condition_and_ever_new_cases_cause_few_messages() {
     for period in [20, 100, 300, 1000, 3000] {
         let flapping = |second| report((second % period == 0).then(|| case("disk-full", "")));
-        let count = run(&mut Ledger::default(), 0..86_400, flapping).len();
+        let count = run(&mut SentAlerts::default(), 0..86_400, flapping).len();
         assert!(count <= 13, "{count} messages at a period of {period} s");
     }
-    let mut ledger = Ledger::default();
-    let messages =
-        run(&mut ledger, 0..86_400, |second| report([case("refused-topic", &format!("t{second}"))]));
+    let mut sent = SentAlerts::default();
+    let messages = run(&mut sent, 0..86_400, |second| report([case("refused-topic", &format!("t{second}"))]));
     assert!(messages.len() <= 10 + 144, "{}", messages.len());
-    assert!(ledger.entries.len() <= 2 * CASES_MAX + 1);
-    let mut ledger = Ledger::default();
+    assert!(sent.entries.len() <= 2 * CASES_MAX + 1);
+    let mut sent = SentAlerts::default();
     let crowd = |second| table((0..500).map(|it| lost(&format!("{second}-{it}"), 1)));
-    assert!(run(&mut ledger, 0..3000, crowd).len() <= 10 + 5);
-    assert!(ledger.entries.len() <= 2 * CASES_MAX + 1);
-    assert!(ledger.entries.iter().all(|it| it.fold.len() <= 500 + fold::ABSENT_MAX));
+    assert!(run(&mut sent, 0..3000, crowd).len() <= 10 + 5);
+    assert!(sent.entries.len() <= 2 * CASES_MAX + 1);
+    assert!(sent.entries.iter().all(|it| it.fold.len() <= 500 + fold::ABSENT_MAX));
 }
 
 fn lost(group: &str, size: u64) -> Finding {
@@ -93,12 +92,12 @@ fn table(cases: impl IntoIterator<Item = Finding>) -> Report {
 #[test]
 fn a_new_case_is_named_however_many_are_open() {
     for (open, size) in [(22, 3000), (22, 1), (500, 3000), (500, 0), (1500, 1)] {
-        let mut ledger = Ledger::default();
-        let first = run(&mut ledger, 0..100, |_| table(small_losses(0..open)));
+        let mut sent = SentAlerts::default();
+        let first = run(&mut sent, 0..100, |_| table(small_losses(0..open)));
         assert_eq!(first, [(10, Begun, "records-lost".into(), open as usize)]);
         // One case ends in the same round, so their number stays the same.
         let later = |_| table([lost("payments", size)].into_iter().chain(small_losses(0..open - 1)));
-        let mut heard = heard(&mut ledger, 100..400, later);
+        let mut heard = heard(&mut sent, 100..400, later);
         heard.retain(|it| it.starts_with("Begun"));
         assert_eq!(heard, ["Begun records-lost payments"], "{open} {size}");
     }
@@ -106,57 +105,57 @@ fn a_new_case_is_named_however_many_are_open() {
 
 #[test]
 fn a_folded_case_is_news_only_when_it_is_new_or_has_grown() {
-    let mut ledger = Ledger::default();
-    run(&mut ledger, 0..100, |_| table(small_losses(0..500)));
+    let mut sent = SentAlerts::default();
+    run(&mut sent, 0..100, |_| table(small_losses(0..500)));
     // After a restart, the broker lists other cases.
-    let mut ledger: Ledger = serde_json::from_value(serde_json::json!(ledger)).unwrap();
-    assert_eq!(run(&mut ledger, 100..400, |_| table(small_losses(250..500).chain(small_losses(0..250)))), []);
+    let mut sent: SentAlerts = serde_json::from_value(serde_json::json!(sent)).unwrap();
+    assert_eq!(run(&mut sent, 100..400, |_| table(small_losses(250..500).chain(small_losses(0..250)))), []);
     assert_eq!(
-        run(&mut ledger, 400..500, |_| table(small_losses(0..502))),
+        run(&mut sent, 400..500, |_| table(small_losses(0..502))),
         [(410, Begun, "records-lost".into(), 2)]
     );
     let grown = |_| table([lost("ci-501", 10)].into_iter().chain(small_losses(0..501)));
-    assert_eq!(heard(&mut ledger, 500..600, grown), ["Begun records-lost ci-501"]);
+    assert_eq!(heard(&mut sent, 500..600, grown), ["Begun records-lost ci-501"]);
 }
 
 #[test]
 fn cases_that_end_one_after_the_other_make_no_older_one_news() {
-    let mut ledger = Ledger::default();
-    run(&mut ledger, 0..100, |_| table(small_losses(0..2000)));
-    let messages = run(&mut ledger, 100..3000, |second| table(small_losses(second - 100..2000)));
+    let mut sent = SentAlerts::default();
+    run(&mut sent, 0..100, |_| table(small_losses(0..2000)));
+    let messages = run(&mut sent, 100..3000, |second| table(small_losses(second - 100..2000)));
     assert!(messages.iter().all(|it| it.1 == Ended) && !messages.is_empty(), "{messages:?}");
 }
 
 #[test]
 fn small_cases_neither_end_a_large_one_nor_hide_its_end() {
     for small in [500, 1500] {
-        let mut ledger = Ledger::default();
-        heard(&mut ledger, 0..100, |_| report([lost("payments", 3000)]));
+        let mut sent = SentAlerts::default();
+        heard(&mut sent, 0..100, |_| report([lost("payments", 3000)]));
         let crowded = |_| table(small_losses(0..small).chain([lost("payments", 3000)]));
-        let lines = heard(&mut ledger, 100..1000, crowded);
+        let lines = heard(&mut sent, 100..1000, crowded);
         assert!(lines.iter().all(|it| it.starts_with("Begun") && !it.contains("payments")), "{lines:?}");
-        let lines = heard(&mut ledger, 1000..1200, |_| table(small_losses(0..500)));
+        let lines = heard(&mut sent, 1000..1200, |_| table(small_losses(0..500)));
         assert!(lines.contains(&"Resolved records-lost payments".into()), "{lines:?}");
     }
 }
 
 #[test]
 fn the_largest_new_case_comes_first_in_a_message_that_had_to_wait() {
-    let mut ledger = Ledger::default();
+    let mut sent = SentAlerts::default();
     for round in 0..50 {
         let large = (round >= 25).then(|| lost("payments", 3000));
-        ledger.observe(&report(small_losses(0..2 * round).chain(large)), round * 10_000);
+        sent.observe(&report(small_losses(0..2 * round).chain(large)), round * 10_000);
     }
-    assert_eq!(ledger.due(500_000)[0].1.subject, "payments");
+    assert_eq!(sent.due(500_000)[0].1.subject, "payments");
 }
 
 #[test]
-fn the_ledger_of_another_broker_does_not_bring_back_a_folded_case() {
-    let mut ledger = Ledger::default();
-    run(&mut ledger, 0..100, |_| table(small_losses(0..20)));
-    let older = ledger.clone();
-    run(&mut ledger, 100..200, |_| table(small_losses(0..60)));
-    assert_eq!(ledger.merge(older).entries.len(), CASES_MAX + 1);
+fn the_sent_alerts_of_another_broker_do_not_bring_back_a_folded_case() {
+    let mut sent = SentAlerts::default();
+    run(&mut sent, 0..100, |_| table(small_losses(0..20)));
+    let older = sent.clone();
+    run(&mut sent, 100..200, |_| table(small_losses(0..60)));
+    assert_eq!(sent.merge(older).entries.len(), CASES_MAX + 1);
 }
 
 #[test]
@@ -168,42 +167,42 @@ fn missing_information_ends_nothing_and_a_lasting_case_is_repeated() {
         _ => report([]),
     };
     let messages =
-        Vec::from_iter(run(&mut Ledger::default(), 0..201_000, at).into_iter().map(|it| (it.0, it.1)));
+        Vec::from_iter(run(&mut SentAlerts::default(), 0..201_000, at).into_iter().map(|it| (it.0, it.1)));
     assert_eq!(messages, [(10, Begun), (172_810, Lasts), (200_050, Ended)]);
 }
 
 #[test]
 fn a_receiver_that_was_down_hears_what_it_has_missed_and_a_restart_repeats_nothing() {
-    let mut ledger = Ledger::default();
-    ledger.observe(&report([case("backup-fails", ""), case("group-stuck", "mail")]), 0);
+    let mut sent = SentAlerts::default();
+    sent.observe(&report([case("backup-fails", ""), case("group-stuck", "mail")]), 0);
     let lasting = |_| report([case("backup-fails", "")]);
-    ledger.hold(600_000);
-    ledger.observe(&lasting(0), 600_000);
-    assert_eq!(Vec::from_iter(ledger.due(600_000).into_iter().map(|it| it.0)), [Begun, Passed]);
-    ledger.confirm(600_000);
-    let mut restarted = serde_json::from_value(serde_json::json!(ledger)).unwrap();
+    sent.hold(600_000);
+    sent.observe(&lasting(0), 600_000);
+    assert_eq!(Vec::from_iter(sent.due(600_000).into_iter().map(|it| it.0)), [Begun, Passed]);
+    sent.confirm(600_000);
+    let mut restarted = serde_json::from_value(serde_json::json!(sent)).unwrap();
     assert_eq!(run(&mut restarted, 610..9000, lasting), []);
 }
 
 #[test]
 fn a_new_receiver_hears_of_the_faults_that_last() {
-    let mut ledger = Ledger::default();
+    let mut sent = SentAlerts::default();
     let heard =
         [("https://a", 0..100), ("https://a", 100..200), ("https://b", 200..300)].map(|(url, seconds)| {
-            ledger.address_to(url);
-            run(&mut ledger, seconds, |_| report([case("disk-full", "")])).len()
+            sent.address_to(url);
+            run(&mut sent, seconds, |_| report([case("disk-full", "")])).len()
         });
     assert_eq!(heard, [1, 0, 1]);
 }
 
 /// The label, the code and the subject of every change in the messages.
-fn heard(ledger: &mut Ledger, seconds: std::ops::Range<i64>, at: impl Fn(i64) -> Report) -> Vec<String> {
+fn heard(sent: &mut SentAlerts, seconds: std::ops::Range<i64>, at: impl Fn(i64) -> Report) -> Vec<String> {
     let mut lines = Vec::new();
     for second in seconds.step_by(10) {
-        ledger.observe(&at(second), second * 1000);
-        let changes = ledger.due(second * 1000);
+        sent.observe(&at(second), second * 1000);
+        let changes = sent.due(second * 1000);
         if !changes.is_empty() {
-            ledger.confirm(second * 1000);
+            sent.confirm(second * 1000);
         }
         lines.extend(changes.iter().map(|(change, it)| {
             let label = match (change, it.expires) {
@@ -220,7 +219,7 @@ fn heard(ledger: &mut Ledger, seconds: std::ops::Range<i64>, at: impl Fn(i64) ->
 fn story(reports: &[&dyn Fn() -> Report]) -> Vec<String> {
     const SECONDS: i64 = 3 * 86_400;
     let at = |second| reports[(second / SECONDS) as usize]();
-    heard(&mut Ledger::default(), 0..SECONDS * reports.len() as i64, at)
+    heard(&mut SentAlerts::default(), 0..SECONDS * reports.len() as i64, at)
 }
 
 fn unsent(code: &str, subject: &str) -> Report {
@@ -230,7 +229,7 @@ fn unsent(code: &str, subject: &str) -> Report {
 /// Begins a fault, and returns the messages that the operator gets when this report follows it.
 fn after(fault: &Finding, next: impl Fn() -> Report) -> Vec<String> {
     let at = |second| if second < 100 { report([fault.clone()]) } else { next() };
-    heard(&mut Ledger::default(), 0..1000, at).split_off(1)
+    heard(&mut SentAlerts::default(), 0..1000, at).split_off(1)
 }
 
 #[test]
@@ -279,12 +278,12 @@ fn the_offsets_of_a_stopped_group_expire_without_an_end_of_its_alert() {
 }
 
 #[test]
-fn the_ledger_of_another_broker_does_not_bring_back_a_replaced_fault() {
-    let mut ledger = Ledger::default();
-    heard(&mut ledger, 0..100, |_| report([case("group-stuck", "a")]));
-    let older = ledger.clone();
-    heard(&mut ledger, 100..200, |_| unsent("topic-deleted", "a"));
-    assert_eq!(heard(&mut ledger.merge(older), 200..1000, |_| report([])), [""; 0]);
+fn the_sent_alerts_of_another_broker_do_not_bring_back_a_replaced_fault() {
+    let mut sent = SentAlerts::default();
+    heard(&mut sent, 0..100, |_| report([case("group-stuck", "a")]));
+    let older = sent.clone();
+    heard(&mut sent, 100..200, |_| unsent("topic-deleted", "a"));
+    assert_eq!(heard(&mut sent.merge(older), 200..1000, |_| report([])), [""; 0]);
 }
 
 #[test]
@@ -313,7 +312,7 @@ fn stopped_groups_leave_room_for_the_name_of_a_stuck_one() {
             ..report((second >= 200).then(|| case("group-stuck", "new")))
         },
     };
-    assert_eq!(heard(&mut Ledger::default(), 0..1000, at)[CASES_MAX..], ["Begun group-stuck new"]);
+    assert_eq!(heard(&mut SentAlerts::default(), 0..1000, at)[CASES_MAX..], ["Begun group-stuck new"]);
 }
 
 #[test]
@@ -323,7 +322,7 @@ fn a_fault_that_is_ten_times_larger_is_reported_again() {
         |second: i64| Finding { size: sizes[second as usize / 100], ..case("queue-dead-letters", "a") };
     let groups = |second| Finding { folded: letters(second).size as usize, ..case("group-stuck", "") };
     for fault in [&letters as &dyn Fn(i64) -> Finding, &groups] {
-        let messages = run(&mut Ledger::default(), 0..700, |second| report([fault(second)]));
+        let messages = run(&mut SentAlerts::default(), 0..700, |second| report([fault(second)]));
         assert_eq!(
             Vec::from_iter(messages.iter().map(|it| (it.0, it.1))),
             [10, 210, 610].map(|it| (it, Begun))
@@ -334,12 +333,12 @@ fn a_fault_that_is_ten_times_larger_is_reported_again() {
 #[test]
 fn a_message_is_undelivered_until_it_arrives_or_has_become_needless() {
     let failed = || {
-        let mut ledger = Ledger::default();
-        ledger.observe(&report([case("group-stuck", "a")]), 0);
-        ledger.fail();
-        ledger.observe(&report([]), 600_000);
-        assert!(ledger.is_undelivered());
-        ledger
+        let mut sent = SentAlerts::default();
+        sent.observe(&report([case("group-stuck", "a")]), 0);
+        sent.fail();
+        sent.observe(&report([]), 600_000);
+        assert!(sent.is_undelivered());
+        sent
     };
     let mut arrived = failed();
     let mut needless = failed();
@@ -349,43 +348,42 @@ fn a_message_is_undelivered_until_it_arrives_or_has_become_needless() {
 }
 
 #[test]
-fn the_ledger_and_the_report_of_version_0_5_are_understood() {
+fn the_sent_alerts_and_the_report_of_version_0_5_are_understood() {
     let finding = serde_json::json!({ "code": "queue-dead-letters", "subject": "a", "broker": 2 });
     let entry = serde_json::json!({ "finding": finding, "seen_at": 0, "calm": 60_000, "told": { "Lasts": [0, finding] } });
-    let mut ledger: Ledger = serde_json::from_value(serde_json::json!({ "entries": [entry] })).unwrap();
+    let mut sent: SentAlerts = serde_json::from_value(serde_json::json!({ "entries": [entry] })).unwrap();
     let old = |_| {
         let mut all = Report::default();
         all.add(2, serde_json::from_value(serde_json::json!({ "findings": [finding] })).unwrap());
         all
     };
-    assert_eq!(heard(&mut ledger, 0..100, old), [""; 0]);
+    assert_eq!(heard(&mut sent, 0..100, old), [""; 0]);
     let letters = |size| move |_| report([Finding { size, ..case("queue-dead-letters", "a") }]);
-    assert_eq!(heard(&mut ledger, 100..200, letters(30)), [""; 0]);
-    assert_eq!(heard(&mut ledger, 200..300, letters(300)), ["Begun queue-dead-letters a"]);
+    assert_eq!(heard(&mut sent, 100..200, letters(30)), [""; 0]);
+    assert_eq!(heard(&mut sent, 200..300, letters(300)), ["Begun queue-dead-letters a"]);
 }
 
 #[test]
 fn each_restore_repeats_the_faults_that_remain_and_ends_the_others() {
-    let mut ledger = Ledger::default();
+    let mut sent = SentAlerts::default();
     let remains = case("retention-paused", "");
     let first = case("data-restored", "first");
-    run(&mut ledger, 0..100, |_| report([remains.clone(), first.clone(), case("group-stuck", "mail")]));
-    let messages =
-        run(&mut ledger, 100..1000, |_| report([remains.clone(), case("data-restored", "second")]));
+    run(&mut sent, 0..100, |_| report([remains.clone(), first.clone(), case("group-stuck", "mail")]));
+    let messages = run(&mut sent, 100..1000, |_| report([remains.clone(), case("data-restored", "second")]));
     assert_eq!(messages, [(110, Begun, "data-restored".into(), 2), (150, Ended, "data-restored".into(), 2)]);
 }
 
 #[test]
 fn a_stop_ends_one_minute_after_the_next_start() {
-    let mut ledger = Ledger::default();
-    run(&mut ledger, 0..20, |_| report([case("broker-stopped", "bucket"), case("disk-full", "")]));
-    ledger.hold(1_000_000);
+    let mut sent = SentAlerts::default();
+    run(&mut sent, 0..20, |_| report([case("broker-stopped", "bucket"), case("disk-full", "")]));
+    sent.hold(1_000_000);
     let mut ends = Vec::new();
     for second in (1010..1200).step_by(10) {
         if second < 1060 {
-            ledger.hold_undetected(second * 1000);
+            sent.hold_undetected(second * 1000);
         }
-        ends.extend(run(&mut ledger, second..second + 1, |_| report([])));
+        ends.extend(run(&mut sent, second..second + 1, |_| report([])));
     }
     assert_eq!(ends, [(1060, Ended, "broker-stopped".into(), 1), (1110, Ended, "disk-full".into(), 1)]);
 }

@@ -9,16 +9,13 @@ use ottla_engine::lag::{GroupLag, Position, positions};
 use ottla_storage::GroupKind;
 use tokio::time::timeout;
 
-use crate::{
-    lag::LagSnapshot,
-    memory::{UNCOUNTED_BYTES, try_reserve},
-    observed::lag_series::is_label,
-    reply::Error,
-    services::Services,
-};
+use crate::{Monitor, Unavailable, lag::LagSnapshot, metrics::lag_series::is_label};
 
 /// How long reading all offsets may take.
 const READ_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// Reserves what a response still needs. It gets the size of the response, and the bytes that are reserved already.
+pub(super) type Reserve<'a> = &'a dyn Fn(usize, usize) -> Result<Reservation, Unavailable>;
 
 pub(super) struct Commits {
     pub(super) topics: Vec<TopicCommits>,
@@ -40,9 +37,9 @@ pub(super) struct Commit {
 }
 
 impl Commits {
-    pub(super) async fn read(services: &Services) -> Result<Self, Error> {
-        let too_slow = |_| Error::unavailable(format!("the offsets were not read within {READ_TIME_MAX:?}"));
-        timeout(READ_TIME_MAX, Self::read_all(services)).await.map_err(too_slow)?
+    pub(super) async fn read(monitor: &Monitor, reserve: Reserve<'_>) -> Result<Self, Unavailable> {
+        let too_slow = |_| Unavailable(format!("the offsets were not read within {READ_TIME_MAX:?}"));
+        timeout(READ_TIME_MAX, Self::read_all(monitor, reserve)).await.map_err(too_slow)?
     }
 
     /// The groups that have series.
@@ -55,32 +52,27 @@ impl Commits {
         self.snapshot.is_incomplete || self.groups().count() < consumer_groups(&self.snapshot).count()
     }
 
-    async fn read_all(services: &Services) -> Result<Self, Error> {
-        let _turn = services.observed.exporters.reading_commits.lock().await;
-        let broker = services.broker();
-        let snapshot = services.lag.snapshot().await;
+    async fn read_all(monitor: &Monitor, reserve: Reserve<'_>) -> Result<Self, Unavailable> {
+        let _turn = monitor.scrapes.reading_commits.lock().await;
+        let broker = &monitor.broker;
+        let snapshot = monitor.lag.snapshot().await;
         if let Some(error) = &snapshot.error {
-            return Err(Error::unavailable(error));
+            return Err(Unavailable(error.to_string()));
         }
         let mut topics = Vec::new();
         let mut bytes = 0_usize;
-        let mut memory = try_reserve(broker.memory(), 0)?;
+        let mut memory = reserve(0, 0)?;
         for group in shown(&snapshot).map(|it| &it.overview.id) {
-            let mut positions = positions(broker, group, false).await.map_err(Error::unavailable)?;
+            let mut positions =
+                positions(broker, group, false).await.map_err(|it| Unavailable(it.to_string()))?;
             positions.retain(|it| it.is_led);
             for of_topic in positions.chunk_by(|one, other| one.topic == other.topic) {
                 // The list of topics grows by doubling.
                 bytes += 2 * size_of::<TopicCommits>() + of_topic.len() * size_of::<Commit>();
-                memory.merge(try_reserve(
-                    broker.memory(),
-                    bytes.saturating_sub(UNCOUNTED_BYTES + memory.bytes()),
-                )?);
+                memory.merge(reserve(bytes, memory.bytes())?);
                 let partitions = of_topic.iter().filter_map(Commit::of).collect();
-                topics.push(TopicCommits {
-                    group: group.clone(),
-                    topic: of_topic[0].topic.clone(),
-                    partitions,
-                });
+                let topic = of_topic[0].topic.clone();
+                topics.push(TopicCommits { group: group.clone(), topic, partitions });
             }
         }
         Ok(Self { topics, snapshot, _memory: memory })

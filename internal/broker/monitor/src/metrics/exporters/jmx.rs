@@ -5,16 +5,12 @@ use std::collections::BTreeMap;
 use ottla_engine::Topic;
 use ottla_storage::{Counter, GroupKind, LogTraffic, Shard};
 
-use super::scrape::{PartitionGauge, Scrape};
+use super::scrape::{PartitionGauge, Scrape, Streamed};
 use crate::{
+    Monitor,
+    history::process,
     lag::LagSnapshot,
-    observe::{facts, metrics, sampler},
-    observed::{
-        exposition::{CONTENT_TYPE, Exposition},
-        process,
-    },
-    reply::Reply,
-    services::Services,
+    metrics::{exposition::Exposition, list},
 };
 
 const PARTITIONS: &[PartitionGauge] = &[
@@ -94,31 +90,29 @@ const GROUPS: [(&str, Option<&str>); 5] = [
 /// Kafka's number for a running broker.
 const RUNNING: u64 = 3;
 
-pub(in crate::observe) async fn answer(services: &Services) -> Reply {
-    let lag = facts::lag(services).await;
-    let reply = Reply::lines(|lines| {
-        let broker = services.broker();
-        let mut scrape = Scrape::new(services.broker(), lines);
+impl Monitor {
+    pub async fn jmx_metrics(&self) -> Streamed {
+        let lag = self.lag.for_report().await;
+        let (mut scrape, pieces) = Scrape::new(&self.broker);
         controller(&mut scrape);
         server(&mut scrape);
-        connections(&mut scrape.out, services);
-        let recent = &services.observed.exporters.recent_requests;
-        let now = broker.clock().monotonic();
-        let requests = broker.metrics().requests();
-        let threads = broker.metrics().network_threads.times();
-        recent.borrow_mut().write(&mut scrape.out, &requests, threads, now);
+        connections(&mut scrape.out, self);
+        let now = self.broker.clock().monotonic();
+        let requests = self.broker.metrics().requests();
+        let threads = self.broker.metrics().network_threads.times();
+        self.scrapes.recent_requests.borrow_mut().write(&mut scrape.out, &requests, threads, now);
         if let Some(lag) = lag.filter(|it| !it.is_incomplete) {
             groups(&mut scrape.out, &lag);
         }
-        sampler::count_topics(services);
-        let totals = services.rates.total();
-        async move {
+        self.count_topics();
+        let totals = self.rates.total();
+        let writer = async move {
             topics(&mut scrape, &totals).await;
             scrape.partitions(PARTITIONS).await;
             scrape.finish().await;
-        }
-    });
-    reply.with_type(CONTENT_TYPE)
+        };
+        (Box::pin(writer), pieces)
+    }
 }
 
 fn controller(scrape: &mut Scrape) {
@@ -175,16 +169,16 @@ fn server(Scrape { out, broker, topics, view, .. }: &mut Scrape) {
         "Bytes that the process has written to disks.",
     )
     .known(written);
-    metrics::of_process(out);
+    list::of_process(out);
 }
 
-fn connections(out: &mut Exposition, services: &Services) {
-    let open = services.broker().metrics().connections.all();
+fn connections(out: &mut Exposition, monitor: &Monitor) {
+    let open = monitor.broker.metrics().connections.all();
     let mut counts = BTreeMap::<&str, usize>::new();
     for connection in &open {
         *counts.entry(&connection.listener).or_default() += 1;
     }
-    let mut listeners = services.observed.exporters.listeners.borrow_mut();
+    let mut listeners = monitor.scrapes.listeners.borrow_mut();
     listeners.extend(counts.keys().map(|name| Box::<str>::from(*name)));
     out.gauge("kafka_server_socket_server_metrics_connection_count", "Open connections.");
     for listener in listeners.iter() {

@@ -3,15 +3,10 @@
 use ottla_engine::lag::GroupLag;
 
 use super::{
-    commits::{Commit, Commits, TopicCommits},
-    scrape::{PartitionGauge, Scrape},
+    commits::{Commit, Commits, Reserve, TopicCommits},
+    scrape::{PartitionGauge, Scrape, Streamed},
 };
-use crate::{
-    observed::exposition::CONTENT_TYPE,
-    reply::{Answer, Reply},
-    services::Services,
-    status,
-};
+use crate::{Monitor, Unavailable, metrics::exposition::Labels};
 
 const PARTITIONS: &[PartitionGauge] = &[
     ("kafka_topic_partition_current_offset", "The offset after the last record.", |it| {
@@ -45,25 +40,26 @@ const COMMITS: [CommitGauge; 2] = [
     ),
 ];
 
-pub(in crate::observe) async fn answer(services: &Services) -> Answer {
-    status::check_cluster(services)?;
-    let commits = Commits::read(services).await?;
-    let broker = services.broker().clone();
-    let reply = Reply::lines(|lines| async move {
-        let mut scrape = Scrape::new(&broker, lines);
-        // The groups come first, because they hold memory.
-        groups(&mut scrape, commits).await;
-        scrape
-            .out
-            .gauge("kafka_exporter_build_info", "Always 1.")
-            .sample(&[("version", concat!("ottla-", env!("CARGO_PKG_VERSION")))], &1);
-        if scrape.is_controller() {
-            cluster(&mut scrape).await;
-        }
-        scrape.partitions(PARTITIONS).await;
-        scrape.finish().await;
-    });
-    Ok(reply.with_type(CONTENT_TYPE))
+impl Monitor {
+    pub async fn kafka_exporter_metrics(&self, reserve: Reserve<'_>) -> Result<Streamed, Unavailable> {
+        self.check_cluster()?;
+        let commits = Commits::read(self, reserve).await?;
+        let (mut scrape, pieces) = Scrape::new(&self.broker);
+        let writer = async move {
+            // The groups come first, because they hold memory.
+            groups(&mut scrape, commits).await;
+            scrape
+                .out
+                .gauge("kafka_exporter_build_info", "Always 1.")
+                .sample(&[("version", concat!("ottla-", env!("CARGO_PKG_VERSION")))], &1);
+            if scrape.is_controller() {
+                cluster(&mut scrape).await;
+            }
+            scrape.partitions(PARTITIONS).await;
+            scrape.finish().await;
+        };
+        Ok((Box::pin(writer), pieces))
+    }
 }
 
 async fn cluster(scrape: &mut Scrape) {
@@ -106,12 +102,9 @@ async fn groups(scrape: &mut Scrape, commits: Commits) {
         for TopicCommits { group, topic, partitions } in &commits.topics {
             for commit in partitions {
                 let partition = commit.partition.to_string();
-                scrape
-                    .sample(
-                        &[("consumergroup", group), ("topic", topic), ("partition", &partition)],
-                        &value(commit),
-                    )
-                    .await;
+                let labels: Labels<'_> =
+                    &[("consumergroup", group), ("topic", topic), ("partition", &partition)];
+                scrape.sample(labels, &value(commit)).await;
             }
         }
         scrape.out.gauge(sum_name, "The sum over the partitions that this broker leads.");

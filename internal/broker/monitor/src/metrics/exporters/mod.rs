@@ -6,6 +6,8 @@
 //! or else the controller.
 
 mod commits;
-pub(super) mod jmx;
-pub(super) mod kafka_exporter;
+mod jmx;
+mod kafka_exporter;
 mod scrape;
+
+pub use self::scrape::Streamed;

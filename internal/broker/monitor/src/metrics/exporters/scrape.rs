@@ -1,18 +1,19 @@
 //! A scrape that is sent while it is written.
 
-use std::{fmt::Display, mem, sync::Arc};
+use std::{fmt::Display, mem, pin::Pin, sync::Arc};
 
+use bytes::Bytes;
 use ottla_engine::{Broker, Topics};
 use ottla_storage::{ClusterView, Log, LogBounds};
-use tokio::task::yield_now;
+use tokio::{sync::mpsc, task::yield_now};
 
-use crate::{
-    observed::exposition::{Exposition, Labels},
-    reply::Lines,
-};
+use crate::metrics::exposition::{Exposition, Labels};
 
 /// The text is sent whenever it has reached this length.
 const PIECE_BYTES: usize = 32 << 10;
+
+/// The future that writes a scrape, and the pieces of its text. The reader polls both, and drops them together.
+pub type Streamed = (Pin<Box<dyn Future<Output = ()>>>, mpsc::Receiver<Bytes>);
 
 /// The name of a gauge, its help, and its value for a partition.
 pub(super) type PartitionGauge = (&'static str, &'static str, fn(&Partition<'_>) -> i64);
@@ -34,14 +35,15 @@ pub(super) struct Scrape {
     pub(super) broker: Arc<Broker>,
     pub(super) topics: Arc<Topics>,
     pub(super) view: Arc<ClusterView>,
-    lines: Lines,
+    pieces: mpsc::Sender<Bytes>,
 }
 
 impl Scrape {
-    pub(super) fn new(broker: &Arc<Broker>, lines: Lines) -> Self {
+    pub(super) fn new(broker: &Arc<Broker>) -> (Self, mpsc::Receiver<Bytes>) {
+        let (pieces, receiver) = mpsc::channel(1);
         let topics = broker.topics();
         let view = broker.ownership().view();
-        Self { out: Exposition::default(), broker: broker.clone(), topics, view, lines }
+        (Self { out: Exposition::default(), broker: broker.clone(), topics, view, pieces }, receiver)
     }
 
     /// Whether this broker reports the figures of the whole cluster.
@@ -54,7 +56,7 @@ impl Scrape {
     pub(super) async fn sample(&mut self, labels: Labels<'_>, value: &dyn Display) {
         self.out.sample(labels, value);
         if self.out.text.len() >= PIECE_BYTES {
-            self.lines.send_bytes(mem::take(&mut self.out.text).into()).await;
+            let _ = self.pieces.send(mem::take(&mut self.out.text).into()).await;
             // A fast client must not keep the thread from other requests.
             yield_now().await;
         }
@@ -65,11 +67,8 @@ impl Scrape {
         let topics = self.topics.clone();
         let brokers = self.view.nodes.len();
         let leader = self.broker.settings().node_id;
-        let zones = self
-            .broker
-            .ownership()
-            .reading_zones(self.view.nodes.iter().map(|it| (it.id, it.zone.as_deref())));
-        let (_, least_replicas) = zones.unwrap_or_default();
+        let zones = self.view.nodes.iter().map(|it| (it.id, it.zone.as_deref()));
+        let (_, least_replicas) = self.broker.ownership().reading_zones(zones).unwrap_or_default();
         for (name, help, value) in gauges {
             self.out.gauge(name, help);
             for topic in topics.all() {
@@ -82,17 +81,14 @@ impl Scrape {
                     }
                     let partition =
                         Partition { log: &**log, bounds, leader, replicas, has_last_broker: brokers == 1 };
-                    self.sample(
-                        &[("topic", &topic.name), ("partition", &index.to_string())],
-                        &value(&partition),
-                    )
-                    .await;
+                    let index = index.to_string();
+                    self.sample(&[("topic", &topic.name), ("partition", &index)], &value(&partition)).await;
                 }
             }
         }
     }
 
     pub(super) async fn finish(self) {
-        self.lines.send_bytes(self.out.text.into()).await;
+        let _ = self.pieces.send(self.out.text.into()).await;
     }
 }

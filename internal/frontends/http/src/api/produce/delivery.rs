@@ -11,7 +11,7 @@ use super::{
     report::Reporter,
 };
 use crate::{
-    cluster::peers::{Peers, TAKEOVER_PATIENCE},
+    cluster::owners::{Owners, TAKEOVER_PATIENCE},
     reply::Error,
     request::Request,
 };
@@ -20,9 +20,9 @@ use crate::{
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Whether this broker leads a partition, or can pass batches to its leader.
-pub(super) fn is_reachable(broker: &Broker, peers: &Peers, topic: &Topic, partition: usize) -> bool {
+pub(super) fn is_reachable(broker: &Broker, owners: &Owners, topic: &Topic, partition: usize) -> bool {
     let log = &topic.partitions[partition];
-    broker.ownership().leads(log) || peers.other_leader(Shard::of_log(log.id())).is_some()
+    broker.ownership().leads(log) || owners.other_leader(Shard::of_log(log.id())).is_some()
 }
 
 /// Appends batches, and sets the outcomes of their records.
@@ -37,10 +37,10 @@ pub(super) async fn deliver(
     let deadline = Instant::now() + TAKEOVER_PATIENCE;
     loop {
         appender.ready(batches.iter().map(|it| it.bytes.len()).sum()).await;
-        let peers = Peers::of(broker);
+        let owners = Owners::of(broker);
         let mut tickets = Vec::with_capacity(batches.len());
         for Batch { partition, bytes, indexes } in &batches {
-            tickets.push(if is_reachable(broker, &peers, topic, *partition) {
+            tickets.push(if is_reachable(broker, &owners, topic, *partition) {
                 let prepared =
                     broker.writer().prepare(topic, *partition as i32, bytes, Origin::Messages).await;
                 prepared.and_then(|batch| appender.append(batch, None, Reach::Anywhere)).map_err(|error| {
@@ -65,7 +65,7 @@ pub(super) async fn deliver(
                         refused.push(batch);
                         continue;
                     }
-                    Err(AppendError::NotLeader) => Err(peers.not_leader(topic, partition)),
+                    Err(AppendError::NotLeader) => Err(owners.not_leader(topic, partition)),
                     Err(AppendError::Moved) => Err(Error::unavailable(format!(
                         "the leader of partition {partition} has changed or does not answer; the records may be stored"
                     ))),

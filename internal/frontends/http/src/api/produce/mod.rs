@@ -37,7 +37,7 @@ use self::{
 };
 use super::{complete, topics};
 use crate::{
-    cluster::peers::Peers,
+    cluster::owners::Owners,
     reply::{Answer, Error},
     request::Request,
 };
@@ -90,9 +90,9 @@ async fn prepare(
     parser: Parser,
 ) -> Result<Prepared, Error> {
     let broker = request.broker();
-    let peers = Peers::of(broker);
+    let owners = Owners::of(broker);
     let all = 0..topic.partitions.len();
-    let is_reachable = |partition: &usize| is_reachable(broker, &peers, topic, *partition);
+    let is_reachable = |partition: &usize| is_reachable(broker, &owners, topic, *partition);
     let reaches_all = broker.ownership().leads_all(topic) || all.clone().all(|it| is_reachable(&it));
     let rules = Rules {
         topic: topic.clone(),

@@ -3,16 +3,14 @@
 use std::sync::Arc;
 
 use ottla_engine::{Followed, Topic, read::lookups_at_once, rules::Operation};
+use ottla_monitor::PEER_TIMEOUT;
 use ottla_records::TopicId;
 use tokio::time::timeout;
 
 use super::options::{Options, Purpose};
 use crate::{
     api::topics,
-    cluster::{
-        PATIENCE,
-        peers::{Peers, TAKEOVER_PATIENCE},
-    },
+    cluster::owners::{Owners, TAKEOVER_PATIENCE},
     reply::Error,
     request::Request,
 };
@@ -41,10 +39,11 @@ impl Source {
         if !matches!(timeout(TAKEOVER_PATIENCE, request.broker().controller().catch_up()).await, Ok(Ok(()))) {
             return Err(Error::unavailable("the database does not answer this broker; try again"));
         }
-        let mut lacking = followed.reach(request.broker().ownership(), topic, &partitions, PATIENCE).await;
+        let mut lacking =
+            followed.reach(request.broker().ownership(), topic, &partitions, PEER_TIMEOUT).await;
         lacking.sort();
         if let Some(first) = lacking.first() {
-            let error = Peers::of(request.broker()).not_leader(topic, *first);
+            let error = Owners::of(request.broker()).not_leader(topic, *first);
             let all = partitions.len();
             // A file cannot carry a warning. And any candidate for a key may have its newest record.
             if options.format.is_file() || purpose == Purpose::LastValue || lacking.len() == all {
@@ -83,7 +82,7 @@ impl Source {
             .await
             .first()
         {
-            Some(partition) => Err(Peers::of(broker).not_leader(&topic, *partition)),
+            Some(partition) => Err(Owners::of(broker).not_leader(&topic, *partition)),
             None => Ok(topic),
         }
     }
