@@ -10,7 +10,7 @@ use serde::{Serialize, Serializer};
 use serde_json::json;
 
 use super::Monitor;
-use crate::shell;
+use crate::diagnostics::suggested_commands;
 
 /// Everything that a broker knows about its own faults.
 #[derive(Debug, Serialize)]
@@ -91,7 +91,7 @@ impl Monitor {
     /// The conditions of this broker. Call [`measure`](Self::measure) first, or some are up to a minute old. `sees` tells whether
     /// the user may learn a name.
     pub fn health(&self, sees: &dyn Fn(ResourceKind, &str) -> bool) -> Health {
-        let dir = self.disk_use().and_then(|it| shell::command("", it.dir.path.to_str()?));
+        let dir = self.disk_use().and_then(|it| suggested_commands::command("", it.dir.path.to_str()?));
         let dir = dir.as_deref().unwrap_or(" DIR");
         let now = self.env.clock.monotonic();
         let mut conditions = Vec::new();
@@ -149,7 +149,7 @@ impl CommandLine {
         let command = case.command.as_ref().or(cause.command.as_ref())?;
         let end = match &case.argument {
             _ if command.kind == CommandKind::OnDataDir => dir.into(),
-            Some(argument) => shell::command("", argument)?,
+            Some(argument) => suggested_commands::command("", argument)?,
             None => String::new(),
         };
         Some(Self { words: command.words.to_string(), connects: command.kind == CommandKind::Client, end })

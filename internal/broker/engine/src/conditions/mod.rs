@@ -31,7 +31,9 @@ use parking_lot::Mutex;
 
 pub use self::health::{CommandLine, Health, ShownBackup, ShownCase, ShownCondition, names_of, size_of_case};
 use crate::{
-    Catalog, Controller, Env, RefusedRecords, Security, delivery::Delivery, metrics::Metrics, queues::Queues,
+    Catalog, Controller, Env, RefusedRecords, Security,
+    diagnostics::metrics::Metrics,
+    queues::{Queues, delivery::Delivery},
     transactions::Transactions,
 };
 

@@ -17,9 +17,9 @@ use super::{
     causes::{QUEUE_DEAD_LETTERS, QUEUE_OLD_LETTERS, ROUTE_WITHOUT_OWNER},
 };
 use crate::{
-    delivery::{Obstacle, Waiting, count_letters_of},
-    live_settings::RouteKey,
-    shell,
+    diagnostics::suggested_commands,
+    metadata::live_settings::RouteKey,
+    queues::delivery::{Obstacle, Waiting, count_letters_of},
 };
 
 /// Dead letters are new for this long. A daily check still sees them.
@@ -27,7 +27,11 @@ const NEW_LETTER_MS: i64 = 25 * 3_600_000;
 
 pub(super) fn measure(monitor: &Monitor) {
     let stalled = |(group, partitions): (Arc<str>, usize)| {
-        let name = if shell::is_safe(&group) { shell::quoted(&group) } else { "GROUP".into() };
+        let name = if suggested_commands::is_safe(&group) {
+            suggested_commands::quoted(&group)
+        } else {
+            "GROUP".into()
+        };
         let words = format!("ottla config set --group={name} share.retry.backoff.ms=MILLISECONDS");
         Case::new(&group, &format_args!("stalled partitions: {partitions}"))
             .with_command(CommandKind::Client, words)
@@ -62,7 +66,11 @@ fn without_owner(RouteKey { has_dead_letters, target, source }: RouteKey) -> Cas
         true => ("group", "errors.deadletterqueue.topic.name", Named::Group(source.to_string())),
         false => ("topic", "schedule.target", Named::Topic(source.to_string())),
     };
-    let name = if shell::is_safe(&source) { shell::quoted(&source) } else { "GROUP".into() };
+    let name = if suggested_commands::is_safe(&source) {
+        suggested_commands::quoted(&source)
+    } else {
+        "GROUP".into()
+    };
     Case::new(&format!("{kind} {source}"), &format_args!("it writes to {target}"))
         .with_command(CommandKind::Client, format!("ottla config set --{kind}={name} {setting}={target}"))
         .naming(named)

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use ottla_storage::conditions::Conditions;
 
 use super::{Monitor, damage, disk, limits, precautions, queues, undeletes};
-use crate::{losses, metrics::Metrics};
+use crate::{diagnostics::metrics::Metrics, topics::losses};
 
 /// The time between two measurements that need the disk or the database.
 const STORAGE_INTERVAL: Duration = Duration::from_secs(60);
@@ -20,7 +20,7 @@ impl Monitor {
     pub async fn keep_conditions(self: Arc<Self>) {
         let mut storage_at = self.env.clock.monotonic() + STORAGE_INTERVAL;
         loop {
-            self.env.metrics.timer.due.notified().await;
+            self.env.timer.due.notified().await;
             let now = self.env.clock.monotonic();
             if now >= storage_at {
                 storage_at = now + STORAGE_INTERVAL;

@@ -5,7 +5,7 @@ use ottla_storage::conditions::{Case, Named};
 use tokio::time::timeout;
 
 use super::{Monitor, PATIENCE, causes::UNDELETE_UNFINISHED};
-use crate::losses;
+use crate::topics::losses;
 
 pub(super) async fn measure(monitor: &Monitor) {
     let env = &monitor.env;

@@ -9,9 +9,9 @@ use ottla_storage::{SettingsOwner, StateStoreError, Storage, StoredSettings, con
 
 use super::Controller;
 use crate::{
-    catalog::prepare_stored_views,
-    live_settings::CLEANUP_POLICIES_DIFFER,
+    metadata::live_settings::CLEANUP_POLICIES_DIFFER,
     settings::{BrokerSettings, Configurations, configurations, different_cleanup_policies},
+    topics::catalog::prepare_stored_views,
 };
 
 /// How often a broker looks for absent brokers, if nothing else happens.

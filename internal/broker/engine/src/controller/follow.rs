@@ -13,7 +13,7 @@ use super::{
     Controller,
     configurations::{CHECK_INTERVAL, ConfigurationWatch},
 };
-use crate::{Topic, Topics, ownership::ShardWatch, restore_gaps, settings::TopicSettings};
+use crate::{Topic, Topics, metadata::ownership::ShardWatch, settings::TopicSettings, topics::restore_gaps};
 
 /// How long a request waits for the topics that other brokers have just created.
 const NEW_TOPICS_WAIT_MAX: Duration = Duration::from_secs(1);

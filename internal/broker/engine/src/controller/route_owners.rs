@@ -8,7 +8,9 @@ use ottla_storage::StateStoreError;
 
 use super::{ATTEMPTS_MAX, Controller, PAUSE_STEP, overtaken};
 use crate::{
-    RouteOwner, TopicRequest, live_settings::RouteKey, route_sources::Outgoing, settings::schedule_target,
+    RouteOwner, TopicRequest,
+    metadata::{live_settings::RouteKey, route_sources::Outgoing},
+    settings::schedule_target,
 };
 
 /// An unused owner stays for this long, because another broker may be about to store its setting.

@@ -6,7 +6,7 @@ use ottla_security::{Acl, AclFilter, QuotaChange};
 use ottla_storage::StateStoreError;
 
 use super::Controller;
-use crate::{SECURITY_TEXT_MAX, SecurityError, UserChange, metrics::Connection};
+use crate::{SECURITY_TEXT_MAX, SecurityError, UserChange, diagnostics::metrics::Connection};
 
 impl Controller {
     /// Adds permissions, and confirms those that exist. The change completes even if the caller is dropped.

@@ -12,9 +12,9 @@ use ottla_storage::{SettingsOwner, StateStoreError, StoredSettings};
 use super::{ATTEMPTS_MAX, Controller, PAUSE_STEP, overtaken};
 use crate::{
     AlterError, LiveSettings, Requester, RouteOwner, Topic, Topics,
-    deletions::log_shortened,
-    live_settings::{IGNORED_SETTINGS, RouteKey, case_of, configure_storage},
+    metadata::live_settings::{IGNORED_SETTINGS, RouteKey, case_of, configure_storage},
     settings::{BrokerSettings, Brokers, ClientMetricsSettings, Scope, SettingChanges, TopicSettings},
+    topics::deletion_log::log_shortened,
 };
 
 /// How many groups can have settings of their own. They are all in memory.

@@ -10,7 +10,9 @@ use tokio::task::JoinHandle;
 use super::{Controller, finished};
 use crate::{
     AddPartitionsError, AlterError, CreateError, DeleteError, Requester, RouteOwner, Topic, TopicOutcome,
-    TopicRequest, Trim, TrimFailure, losses, settings::SettingChanges, trims,
+    TopicRequest, Trim, TrimFailure,
+    settings::SettingChanges,
+    topics::{losses, record_deletion},
 };
 
 /// The most topics that callers should put into a batch. A batch is checked in one step, and published in
@@ -229,5 +231,5 @@ pub fn delete_records(
     requester: &Requester,
     trims: &[Trim],
 ) -> BoxFuture<Vec<Result<Offset, TrimFailure>>> {
-    trims::begin(&controller.env, &controller.catalog.topics(), requester, trims)
+    record_deletion::begin(&controller.env, &controller.catalog.topics(), requester, trims)
 }

@@ -25,7 +25,7 @@ use super::{
     step::{StateMachine, Step, grow_by_join},
     streams_group,
 };
-use crate::fetch_positions::Fetcher;
+use crate::consumers::fetch_positions::Fetcher;
 
 /// The member that a request claims to come from.
 #[derive(Clone, Debug)]

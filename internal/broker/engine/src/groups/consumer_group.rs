@@ -30,7 +30,7 @@ use super::{
     settings::GroupSettings,
     step::{Event, StateMachine, Step, grow_by_join},
 };
-use crate::fetch_positions::Fetcher;
+use crate::consumers::fetch_positions::Fetcher;
 
 impl Groups {
     /// Handles the heartbeat of a KIP-848 group's member, which joins, stays or leaves

@@ -1,4 +1,4 @@
-//! Deletes groups and offsets for a client, and logs that as [`crate::deletions`] does.
+//! Deletes groups and offsets for a client, and logs that as [`crate::topics::deletion_log`] does.
 //!
 //! Each deletion has its own task, so it is logged even if its caller is dropped.
 
@@ -8,7 +8,7 @@ use ottla_records::TopicId;
 use ottla_storage::OffsetKey;
 
 use super::{error::GroupError, handle::Groups};
-use crate::{Requester, notices::quoted};
+use crate::{Requester, diagnostics::limited_log::quoted};
 
 /// See [`Groups::delete`].
 pub async fn delete_group(groups: &Groups, requester: &Requester, group: &str) -> Result<(), GroupError> {

@@ -23,7 +23,7 @@ use serde::{
 };
 use thiserror::Error;
 
-use crate::positions::Interests;
+use crate::consumers::start_positions::Interests;
 
 /// The version of the documents that are written.
 const VERSION: u32 = 2;

@@ -31,9 +31,9 @@ use super::{
 };
 use crate::{
     Topic, Topics,
-    internal::MARK_PREFIX,
-    losses::{self, offsets_of},
-    positions::{Interests, StoppedGroups},
+    consumers::start_positions::{Interests, StoppedGroups},
+    metadata::internal_topics::MARK_PREFIX,
+    topics::losses::{self, offsets_of},
 };
 
 /// How many groups one call to the store returns.

@@ -10,7 +10,7 @@ use super::{
     memory::Share,
     step::{Outcome, StateMachine, Step, StepContext},
 };
-use crate::positions::Interests;
+use crate::consumers::start_positions::Interests;
 
 /// The protocol type of consumer groups.
 pub(super) const CONSUMER: &str = "consumer";

@@ -1,4 +1,4 @@
-//! Keeps a group's [interests](crate::positions) in step with its members and its topics, and stores them in the group's row.
+//! Keeps a group's [interests](crate::consumers::start_positions) in step with its members and its topics, and stores them in the group's row.
 //!
 //! The step that changes a subscription stores the interests in the same commit.
 
@@ -19,7 +19,7 @@ use super::{
     parts::GroupParts,
     step::Step,
 };
-use crate::{Topics, notices::quoted};
+use crate::{Topics, diagnostics::limited_log::quoted};
 
 /// Whether a row exists only for the interests of a group that never had members.
 pub(super) fn is_bare(row: &GroupRow) -> bool {

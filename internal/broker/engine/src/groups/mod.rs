@@ -19,11 +19,13 @@
 //! | `patterns` | regular expressions in subscriptions, and the topics they match |
 //! | `pattern_syntax` | their syntax, which is RE2/J's |
 //! | `interests` | keeps a group's interests in step with its members and its topics |
-//! | `positions` | tells consumers where their group starts without a commit |
+//! | `start_positions` | tells consumers where their group starts without a commit |
 //! | `rejoining` | removes members whose positions may be beyond the end of a log |
 //! | `expiry` | the deletion of expired offsets |
 //! | `memory` | the memory budget of groups |
 //! | `documents` | groups as rows of the state database and back |
+//! | `share_rows` | the same for the state of a share group in a partition |
+//! | `offsets_topic` | serves the stored groups and offsets as `__consumer_offsets` |
 //!
 //! A new kind needs a file like `consumer_group.rs`, an arm in `scheduler::restore` and a variant of [`GroupDescription`].
 //!
@@ -50,16 +52,19 @@ mod handle;
 mod interests;
 mod memory;
 mod offsets;
+pub(crate) mod offsets_topic;
 mod owner;
 mod parts;
 #[doc(hidden)]
 pub mod pattern_syntax;
 mod patterns;
-mod positions;
 mod rejoining;
 mod scheduler;
 mod settings;
 mod share_group;
+#[doc(hidden)]
+pub mod share_rows;
+mod start_positions;
 mod step;
 mod streams_group;
 mod table;
@@ -77,6 +82,7 @@ pub use error::GroupError;
 pub use group::GroupOverview;
 pub use handle::Groups;
 pub(crate) use interests::is_visible;
+pub use offsets_topic::{OffsetsTopic, REFRESH_INTERVAL};
 pub use owner::Owner;
 pub use parts::GroupParts;
 pub use patterns::Subscriber;

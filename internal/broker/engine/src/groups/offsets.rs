@@ -14,7 +14,10 @@ use super::{
     rejoining::make_rejoin,
     step::Step,
 };
-use crate::{internal::MARK_PREFIX, losses::offsets_of, positions::INTEREST_BYTES};
+use crate::{
+    consumers::start_positions::INTEREST_BYTES, metadata::internal_topics::MARK_PREFIX,
+    topics::losses::offsets_of,
+};
 
 /// A commit that waits for its group.
 struct Commit<S> {

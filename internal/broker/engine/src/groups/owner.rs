@@ -15,7 +15,7 @@ use super::{
     step::{Event, StepContext},
     table::{Message, Table},
 };
-use crate::ownership::ShardWatch;
+use crate::metadata::ownership::ShardWatch;
 
 /// How many groups are read at a time.
 const LOAD_PAGE: usize = 1000;
@@ -180,7 +180,7 @@ impl Owner {
             self.scheduler.context.ask_for_memory(0);
         }
         self.scheduler.run_due(now);
-        self.groups.parts().env.metrics.timer.tick(now);
+        self.groups.parts().env.timer.tick(now);
     }
 
     /// Starts to resolve the regular expressions of all groups.

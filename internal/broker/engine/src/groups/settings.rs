@@ -10,7 +10,7 @@ use ottla_coordinator::{
 };
 
 use crate::{
-    live_settings::OwnSettingsOfGroups,
+    metadata::live_settings::OwnSettingsOfGroups,
     settings::{BrokerSettings, QueueSettings},
 };
 

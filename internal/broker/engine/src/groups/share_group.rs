@@ -24,7 +24,7 @@ use super::{
     settings::GroupSettings,
     step::{StateMachine, Step},
 };
-use crate::share_rows::start_at;
+use crate::groups::share_rows::start_at;
 
 /// A group may have one pair of member and partition for this many bytes of the queues' memory. Its sessions then take a 32nd of it.
 const BYTES_PER_PAIR: usize = 4096;

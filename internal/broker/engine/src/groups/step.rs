@@ -22,7 +22,7 @@ use super::{
     patterns::{Resolved, SubscribedPattern},
     settings::GroupSettings,
 };
-use crate::{Topics, fetch_positions::Fetcher};
+use crate::{Topics, consumers::fetch_positions::Fetcher};
 
 /// Takes the answer to a request. The receiver may be gone.
 pub(super) type Requester<T> = oneshot::Sender<Result<T, GroupError>>;

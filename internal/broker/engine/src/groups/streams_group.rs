@@ -22,7 +22,7 @@ use super::{
     settings::GroupSettings,
     step::{StateMachine, Step},
 };
-use crate::{fetch_positions::Fetcher, is_internal, validate};
+use crate::{consumers::fetch_positions::Fetcher, is_internal, validate};
 
 impl Groups {
     /// Handles the heartbeat of a member, which joins, stays or leaves (StreamsGroupHeartbeat).

@@ -5,11 +5,13 @@
 //! | `position` | the lag in one partition |
 //! | `reading` | the partitions that a group reads without a commit |
 //! | `total` | sums by topic and by group |
+//! | `review` | judges groups and queues by their unread records, in the background |
 //!
 //! In a cluster, a broker reads the offsets of all groups, but knows only the ends of its own partitions.
 
 mod position;
 mod reading;
+pub mod review;
 mod total;
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};

@@ -12,7 +12,7 @@ use ottla_storage::{
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{Broker, Topic, Topics, groups::GroupError, queues::Progress, read::look_up_all};
+use crate::{Broker, Topic, Topics, groups::GroupError, queues::Progress, topics::read::look_up_all};
 
 /// How many offsets are read from the store at a time.
 const PAGE: usize = 1000;

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use ottla_storage::{ShareRow, StateStoreError};
 
-use super::{context::QueueError, share_groups::ShareGroups, table::Queues};
-use crate::share_rows;
+use super::{context::QueueError, table::Queues};
+use crate::{groups::share_rows, services::stored_groups::ShareGroups};
 
 impl Queues {
     /// Covers the partitions that this broker leads. Returns `false` if it may have missed a row.

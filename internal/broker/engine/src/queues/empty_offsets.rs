@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::fetch::headers;
-use crate::read::{AbortedList, Isolation, read_stored};
+use crate::topics::read::{AbortedList, Isolation, read_stored};
 
 /// The bytes and the time that all counts may spend on reads in each period.
 const BUDGET: (usize, Duration) = (16 << 20, Duration::from_millis(250));

@@ -16,8 +16,8 @@ use super::{
     remaining_offsets::RemainingOffsets,
 };
 use crate::{
-    read::{AbortedList, Isolation, read_stored},
-    share_rows,
+    groups::share_rows,
+    topics::read::{AbortedList, Isolation, read_stored},
 };
 
 /// The least bytes that a read asks for, and the bytes of a file that are copied to find the next headers.

@@ -7,7 +7,7 @@ use ottla_records::TimestampMs;
 use ottla_storage::{ReadError, ShareKey, ShareRow};
 
 use super::{context::QueueError, pages::route_of, table::Queues};
-use crate::{Topic, share_rows};
+use crate::{Topic, groups::share_rows};
 
 /// The most ranges in one answer.
 const RANGES_MAX: usize = 500;

@@ -2,6 +2,8 @@
 //!
 //! | module | contents |
 //! |---|---|
+//! | `delivery` | passes dead letters and scheduled records on to their topics |
+//! | `workers` | serves the workers that have no session, such as those of HTTP |
 //! | `table` | [`Queues`]: the open queues, and the timer that ends their locks |
 //! | `queue` | [`Queue`]: one group in one partition, with its row |
 //! | `fetch` | reads records, and acquires them; `remaining_offsets` finds the records of a compacted batch |
@@ -9,7 +11,7 @@
 //! | `isolation` | lets a job that may have crashed a worker run alone |
 //! | `cut` | removes the records that a fetch has not acquired from its batches |
 //! | `jobs` | acquires decoded records |
-//! | `notes` | why attempts have failed, for dead letters |
+//! | `failure_notes` | why attempts have failed, for dead letters |
 //! | `pages` | moves parts of large windows to the store and back |
 //! | `finished_jobs` | reads and sets the finished jobs for an undelete |
 //! | `start` | where a group begins |
@@ -19,24 +21,24 @@
 //! | `outcomes`, `causes` | the counts of outcomes, and the conditions for lost jobs |
 //! | `retention` | lets retention wait for readers, and finds deleted jobs |
 //! | `awaited` | the positions of the groups in `retention.wait.for.groups` |
-//! | `share_groups` | lists the stored share groups |
 //! | `context` | the parts and the memory that all queues share |
 //! | `pressure` | how queues save memory when it is short |
 //!
-//! A failed job becomes a dead letter in `delivery/dead_letters.rs`. The members are in `groups/share_group.rs`.
-//! `docs/internals/queues.md` explains the whole.
+//! A failed job becomes a dead letter in `delivery/dead_letters.rs`. The members are in `groups/share_group.rs`, and the format of
+//! the rows is in `groups/share_rows.rs`. `admin/queues/` purges and deletes queues. `docs/internals/queues.md` explains the whole.
 
 mod awaited;
 mod causes;
 mod context;
 mod cut;
 mod dead_rows;
+pub mod delivery;
 mod empty_offsets;
+mod failure_notes;
 mod fetch;
 mod finished_jobs;
 mod isolation;
 mod jobs;
-mod notes;
 mod outcomes;
 mod pace;
 mod pages;
@@ -46,26 +48,25 @@ mod queue;
 mod remaining_offsets;
 mod retention;
 mod rewind;
-mod share_groups;
 mod start;
 mod table;
+pub mod workers;
 
 pub(crate) use self::fetch::headers;
 pub(crate) use self::isolation::{ISOLATION_CALL, RIVALS_CALL};
 pub(crate) use self::progress::PROGRESS_CALL;
 pub(crate) use self::queue::DeadRecords;
-pub(crate) use self::share_groups::ShareGroups;
 pub use self::{
     context::QueueError,
     cut::Cut,
+    failure_notes::{FailureNote, explain_failure, follow_notes},
     fetch::{QueueRequest, Taken, prepare_fetches},
     isolation::{Admission, Isolation},
     jobs::Job,
-    notes::{FailureNote, explain_failure, follow_notes},
     outcomes::{named_outcomes, sum_outcomes},
     pace::{Allowance, Pace},
     progress::Progress,
     queue::Queue,
     table::Queues,
 };
-pub use crate::share_rows::start_at;
+pub use crate::groups::share_rows::start_at;

@@ -8,7 +8,7 @@ use ottla_storage::{
 };
 
 use super::causes::{QUEUE_DELETED, QUEUE_DROPPED};
-use crate::{failures::UNDELIVERED_RECORDS, settings::WAIT_FOR_QUEUES};
+use crate::{services::failures::UNDELIVERED_RECORDS, settings::WAIT_FOR_QUEUES};
 
 /// The counts with the names that users see.
 pub fn named_outcomes(counts: Counts) -> [(&'static str, u64); 5] {

@@ -10,7 +10,7 @@ use ottla_storage::{Destination, PendingRecord, QueueChange, Route, StateStoreEr
 use tokio::time::sleep;
 
 use super::{causes::QUEUE_REPEATS, context::QueueError, queue::Queue, table::Queues};
-use crate::share_rows;
+use crate::groups::share_rows;
 
 /// The wait after a failure, and between two checks whether the store takes pages.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -21,7 +21,7 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::table::Queues;
-use crate::{Controller, Topic, read::Isolation, share_rows};
+use crate::{Controller, Topic, groups::share_rows, topics::read::Isolation};
 
 /// How often a broker of a cluster notes its logs, and after how many such rounds it looks for new groups and deleted topics.
 const NOTE_INTERVAL: Duration = Duration::from_secs(1);

@@ -26,12 +26,12 @@ use tokio::sync::Notify;
 
 use super::{
     context::{QueueContext, QueueError},
-    notes::{FailureNote, Notes},
+    failure_notes::{FailureNote, Notes},
     outcomes::ReportedLosses,
     pressure::Pressure,
     remaining_offsets::RemainingOffsets,
 };
-use crate::{settings::QueueSettings, share_rows};
+use crate::{groups::share_rows, settings::QueueSettings};
 
 /// About the memory of a queue with its first runs and without its names, and how much the memory for further runs grows at a time.
 const QUEUE_BYTES: usize = 864 + FIRST_RUNS_BYTES;

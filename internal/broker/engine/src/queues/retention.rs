@@ -23,10 +23,9 @@ use super::{
     context::QueueError,
     outcomes::report_deleted,
     queue::case,
-    share_groups::ShareGroups,
     table::Queues,
 };
-use crate::{Topic, share_rows};
+use crate::{Topic, groups::share_rows, services::stored_groups::ShareGroups};
 
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
 

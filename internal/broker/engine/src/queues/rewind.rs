@@ -10,8 +10,11 @@ use ottla_storage::{
     conditions::{Case, Named},
 };
 
-use super::{share_groups::ShareGroups, table::Queues};
-use crate::{failures::SKIPPED_RECORDS, share_rows};
+use super::table::Queues;
+use crate::{
+    groups::share_rows,
+    services::{failures::SKIPPED_RECORDS, stored_groups::ShareGroups},
+};
 
 impl Queues {
     /// A single broker calls this before it takes records. A cluster commits its logs and its rows in the same database.

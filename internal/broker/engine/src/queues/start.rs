@@ -6,7 +6,7 @@ use ottla_records::{Offset, PartitionIndex, TimestampMs};
 use ottla_storage::{Log, OffsetKey, ReadError, ShareKey, ShareRow, TimeQuery};
 
 use super::context::{QueueContext, QueueError};
-use crate::{settings::StartRule, share_rows};
+use crate::{groups::share_rows, settings::StartRule};
 
 impl QueueContext {
     /// Claims a row with this version, and stores the first one if there is none.

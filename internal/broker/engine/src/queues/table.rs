@@ -22,7 +22,10 @@ use super::{
     pressure,
     queue::Queue,
 };
-use crate::{Catalog, Env, Topic, records::RecordReader, share_rows::new_version, waiting::WaitingRecords};
+use crate::{
+    Catalog, Env, Topic, groups::share_rows::new_version, records::RecordReader,
+    topics::waiting_records::WaitingRecords,
+};
 
 /// How often locks and waits are checked while there are queues.
 const TICK: Duration = Duration::from_millis(50);

@@ -13,7 +13,7 @@ use ottla_records::{
 
 use super::{error::WriteError, origin::CodecRule};
 use crate::{
-    schemas::{ValidationError, Validator},
+    records::schemas::{ValidationError, Validator},
     settings::EffectiveTopicSettings,
 };
 

@@ -6,7 +6,7 @@ use ottla_budget::UnreadableBatch;
 use ottla_records::Offset;
 use thiserror::Error;
 
-use crate::read::Isolation;
+use crate::topics::read::Isolation;
 
 /// The offsets and limits of a page.
 #[derive(Clone, Debug)]

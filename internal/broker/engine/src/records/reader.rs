@@ -1,7 +1,7 @@
 //! Opens stored records for the broker's own readers: MQTT, queues, schedules and searches.
 //!
 //! A read begins with little memory. If a record needs more, the read continues there as a large job. So the caller sees each
-//! record once. [`crate::read`] decides which batches are visible.
+//! record once. [`crate::topics::read`] decides which batches are visible.
 
 use std::{
     mem,
@@ -21,8 +21,8 @@ use ottla_storage::{
 
 use super::page::{Page, PageRequest, Unreadable};
 use crate::{
-    failures::RECORD_TOO_LARGE,
-    read::{Covered, VisibleRead, read_visible},
+    services::failures::RECORD_TOO_LARGE,
+    topics::read::{Covered, VisibleRead, read_visible},
 };
 
 /// The overhead of a record and of a header in a page, in bytes.

@@ -16,7 +16,7 @@ use super::{
     error::WriteError,
     origin::{Checks, CodecRule, Origin},
 };
-use crate::{Catalog, Env, Topic, WaitingRecords, schemas::Validator, topics::Order};
+use crate::{Catalog, Env, Topic, WaitingRecords, metadata::topics::Order, records::schemas::Validator};
 
 /// Prepares the batches of all writers.
 pub struct RecordWriter {

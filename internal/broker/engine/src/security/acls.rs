@@ -11,7 +11,7 @@ use ottla_storage::SecurityChange;
 use tokio::task::yield_now;
 
 use super::{Security, SecurityError, acl_rows};
-use crate::{RouteOwner, internal::marked_queue};
+use crate::{RouteOwner, metadata::internal_topics::marked_queue};
 
 /// The maximum number of permissions. They are all in memory.
 const ACLS_MAX: usize = 100_000;

@@ -14,7 +14,7 @@ use ottla_storage::{
 };
 
 use super::{ADMIN, Security, SecurityError, UserChange};
-use crate::{Env, MQTT_STATE_TOPIC, live_settings::RecentUsers, load_note, store_note};
+use crate::{Env, MQTT_STATE_TOPIC, load_note, metadata::live_settings::RecentUsers, store_note};
 
 /// The note with a JSON array of the names that were in `super.users` when they lost their passwords.
 const SUPER_USERS_NOTE: &str = "removed.users.super";
@@ -110,7 +110,7 @@ impl Security {
                 list.add(user);
                 serde_json::to_string(&list).ok()
             };
-            self.env.notebook.notes.update(REMOVALS_NOTE, add).await?;
+            self.env.notes.update(REMOVALS_NOTE, add).await?;
         }
         Ok(())
     }
@@ -171,7 +171,7 @@ async fn offline_note(settings: &dyn SettingStore) -> Result<Option<String>, Sta
 }
 
 async fn set_listed(env: &Env, note: &str, user: &str, is_listed: bool) -> Result<(), StateStoreError> {
-    env.notebook.notes.update(note, |text| Some(with_name(text, user, is_listed))).await
+    env.notes.update(note, |text| Some(with_name(text, user, is_listed))).await
 }
 
 fn with_name(note: Option<&str>, user: &str, is_listed: bool) -> String {

@@ -10,8 +10,8 @@ use ottla_storage::{Random, SecurityChange, StateStoreError, UserRow};
 
 use super::{Security, SecurityError, Users};
 use crate::{
-    live_settings::RecentUsers,
-    metrics::{ClientNames, Connection},
+    diagnostics::metrics::{ClientNames, Connection},
+    metadata::live_settings::RecentUsers,
     settings::ENTRY_BYTES,
 };
 
@@ -108,7 +108,7 @@ impl Security {
             count = list.count;
             serde_json::to_string(&list).ok()
         };
-        self.env.notebook.notes.update(RecentUsers::DISCONNECTED, add).await?;
+        self.env.notes.update(RecentUsers::DISCONNECTED, add).await?;
         self.disconnections_seen.store(count, Ordering::Relaxed);
         Ok(())
     }

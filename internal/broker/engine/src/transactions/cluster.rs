@@ -13,7 +13,7 @@ use super::{
     OFFSETS_PARTITION, TransactionError, TransactionLock, TransactionalOffsets, Transactions,
     batches::admitted, rows::Pages,
 };
-use crate::{groups::Groups, ownership::ShardWatch};
+use crate::{groups::Groups, metadata::ownership::ShardWatch};
 
 /// How long a request waits for the markers of its transaction. A leader that takes over needs less.
 const MARKERS_WAIT_MAX: Duration = Duration::from_secs(5);

@@ -14,7 +14,7 @@ use super::{
     TransactionError, Transactions, now, rows,
     table::{PartitionMemory, Slot},
 };
-use crate::{Topic, failures::ABORTED_TRANSACTIONS};
+use crate::{Topic, services::failures::ABORTED_TRANSACTIONS};
 
 /// How many markers are appended before other tasks get the thread.
 const MARKERS_AT_ONCE: usize = 500;

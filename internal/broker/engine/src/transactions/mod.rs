@@ -57,7 +57,7 @@ pub use self::{
     requests::TransactionalOffsets,
     table::{TransactionMetrics, Transactions},
 };
-use crate::{Topic, groups::GroupError, internal::OFFSETS_TOPIC};
+use crate::{Topic, groups::GroupError, metadata::internal_topics::OFFSETS_TOPIC};
 
 /// Stands for the offsets of all groups among the partitions of a transaction. It gets no markers.
 pub const OFFSETS_PARTITION: TopicPartition = TopicPartition::new(OFFSETS_TOPIC, PartitionIndex(0));

@@ -7,8 +7,8 @@ use tokio::time::timeout;
 use super::{broker, request, restart};
 use crate::{
     Broker, CreateError, DeleteError, PARTITIONS_MAX, TopicRequest,
+    metadata::topics::fresh_id,
     settings::{DELETION_PROTECTION, SettingChanges},
-    topics::fresh_id,
 };
 
 fn names(broker: &Broker) -> Vec<Arc<str>> {

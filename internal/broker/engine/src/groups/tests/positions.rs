@@ -5,10 +5,14 @@ use std::sync::Arc;
 use ottla_storage::{GroupChange, NOTE_SETTING, StoredSettings, note_owner};
 
 use super::*;
-use crate::{fetch_positions::Fetcher, groups::expiry::sweep, load_note, positions::Consumer};
+use crate::{
+    consumers::{fetch_positions::Fetcher, start_positions::Consumer},
+    groups::expiry::sweep,
+    load_note,
+};
 
 const DAY: Duration = Duration::from_secs(86_400);
-const NOTE_OF_0_6: &str = include_str!("../../notebook/consumers-0.6.0.json");
+const NOTE_OF_0_6: &str = include_str!("../../consumers/history/consumers-0.6.0.json");
 
 impl Fixture {
     /// The positions that a client gets in each partition of a topic. The members of these tests have the id `client`.
@@ -239,7 +243,7 @@ async fn stopped_groups_keep_their_offsets_and_the_shortest_lived_go_first() {
 #[tokio::test]
 async fn a_reader_that_release_0_6_has_noted_starts_the_next_topic_at_its_first_record() {
     let mut fixture = Fixture::new().await;
-    let pages: crate::notebook::Pages = serde_json::from_str(NOTE_OF_0_6).unwrap();
+    let pages: crate::consumers::history::Pages = serde_json::from_str(NOTE_OF_0_6).unwrap();
     fixture.clock.set_wall_by(pages.readers[0].at - fixture.broker.clock().wall().0);
     fixture.store_note(NOTE_OF_0_6).await;
     fixture.crash().await;
@@ -256,7 +260,7 @@ async fn an_unreadable_note_is_kept_and_reported() {
     fixture.store_note("{\"losses\":7").await;
     fixture.crash().await;
     let env = fixture.broker.env();
-    crate::losses::publish(env, &fixture.broker.topics());
+    crate::topics::losses::publish(env, &fixture.broker.topics());
     let cases = fixture.broker.conditions().cases("task-failed");
     assert_eq!(Vec::from_iter(cases.iter().map(|it| &*it.subject)), ["reading the history of consumers"]);
     assert_eq!(load_note(env, "consumers.unreadable").await.unwrap().as_deref(), Some("{\"losses\":7"));

@@ -1,0 +1,66 @@
+//! Notes a deletion of topics while no broker runs. The next start then reports the losses of their groups.
+
+use std::sync::Arc;
+
+use ottla_health::shortened;
+use ottla_records::TimestampMs;
+use ottla_storage::{
+    GroupStore, NOTE_SETTING, ORDER_TOPIC, SettingStore, StateStoreError, StoredSettings, TopicRow,
+    note_owner,
+};
+
+use super::contents::{Change, Deletion, Loss, LossCause, NOTE, Pages};
+use crate::metadata::internal_topics::MARK_PREFIX;
+
+/// How many groups are listed at a time. An id can have 32 KiB.
+const GROUP_PAGE: usize = 64;
+
+/// Call it before you mark the topics, so that a crash cannot hide the loss. The logs are closed, so the unread records are not counted.
+pub async fn note_offline_deletion(
+    groups: &dyn GroupStore,
+    settings: &dyn SettingStore,
+    doomed: &[&TopicRow],
+    now: TimestampMs,
+) -> Result<(), StateStoreError> {
+    let owner = note_owner(NOTE);
+    let at = now.0;
+    let stored = settings.load_settings().await?.remove(&owner).and_then(|mut it| it.remove(NOTE_SETTING));
+    // The next start keeps and reports an unreadable note.
+    let Ok(mut pages) = Pages::read(stored.as_deref()) else { return Ok(()) };
+    for topic in doomed.iter().filter(|it| !it.settings.contains_key(ORDER_TOPIC)) {
+        pages.apply(&Change::DeletedTopic(Deletion {
+            name: topic.name.clone(),
+            at,
+            id: topic.id.0,
+            ends: 0,
+            partitions: i32::try_from(topic.logs.len()).ok(),
+            is_restored: false,
+        }));
+    }
+    for topic in doomed {
+        pages.apply(&Change::DeletedName(topic.name.clone(), at));
+        let mut last = None::<Arc<str>>;
+        loop {
+            let page = groups.groups_of_topic(topic.id, last.as_deref(), GROUP_PAGE).await?;
+            let Some(end) = page.last() else { break };
+            last = Some(end.id.clone());
+            for group in page.iter().filter(|it| !it.id.starts_with(MARK_PREFIX)) {
+                let loss = Loss {
+                    group: Some(shortened(&group.id).into()),
+                    topic: topic.name.clone(),
+                    topic_id: topic.id.0,
+                    cause: LossCause::DeletedTopic,
+                    records: 0,
+                    is_partial: true,
+                    at,
+                    reported_at: at,
+                    reported_records: 0,
+                };
+                pages.apply(&Change::Lost(loss, i64::MAX));
+            }
+        }
+    }
+    let text =
+        serde_json::to_string(&pages).map_err(|error| StateStoreError::Refused(error.to_string().into()))?;
+    settings.replace_settings(owner, StoredSettings::from([(NOTE_SETTING.into(), text)]), 0).await.map(drop)
+}

@@ -1,0 +1,17 @@
+//! The broker's knowledge of its consumers. Requests, groups and the [review](crate::lag::review) share it through the [`Env`](crate::Env).
+//!
+//! | module | contents |
+//! |---|---|
+//! | `start_positions` | the rules by which a group starts in a partition without a valid commit |
+//! | `fetch_positions` | the offsets at which clients fetch |
+//! | `history` | the stored losses, faults and usual pauses of groups |
+//! | `review_state` | how far the reviews have counted losses, and the requests for the next one |
+//! | `reader_holds` | the records that retention must keep for groups |
+
+pub(crate) mod fetch_positions;
+pub(crate) mod history;
+pub(crate) mod reader_holds;
+pub(crate) mod review_state;
+pub mod start_positions;
+
+pub use self::history::note_offline_deletion;

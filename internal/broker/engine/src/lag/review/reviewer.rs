@@ -1,0 +1,384 @@
+//! One pass over all groups, and the history between two passes.
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    mem,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use futures_util::future::join_all;
+use ottla_health::consumers::DAY_MS;
+use ottla_records::{LogId, Offset, TopicId};
+use ottla_storage::{DeletedBy, Log, StateStoreError, deletion_notes};
+
+use super::{
+    cases::Cases,
+    group_positions::{self, Fetches},
+    holds::DiskHolds,
+};
+use crate::{
+    Broker, Topic, Topics,
+    consumers::{
+        fetch_positions::{POSITION_BYTES, Skip},
+        history::{Basis, Change, GroupKey, LossCause, PairKey, Tracked},
+    },
+    groups::GroupSettings,
+    metadata::internal_topics::MARK_PREFIX,
+    settings::Value,
+    topics::losses::{self, Count},
+};
+
+const PATIENCE_SETTING: &str = "alert.group.stuck.ms";
+const PATIENCE_MS: i64 = 300_000;
+/// The monitor's timer wakes the reviewer this often.
+const TICK: Duration = Duration::from_secs(10);
+/// While no record arrives, goes or waits, only a commit can change anything.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
+/// Each group and each of its partitions makes the time between two reviews this much longer. So reviews take about 1 % of a core.
+const TIME_PER_GROUP: Duration = Duration::from_millis(10);
+const TIME_PER_PLACE: Duration = Duration::from_micros(500);
+/// How many groups are read together. An id can have 32 KiB.
+const GROUP_PAGE: usize = 32;
+/// About how much memory the history of a group in a partition takes.
+pub(super) const TRACKED_BYTES: usize = 360;
+/// The loss that the deletion of a topic has announced is void if the topic still exists after this time.
+const DELETION_MS_MAX: i64 = 60_000;
+
+pub(super) struct Reviewer<'a> {
+    pub(super) broker: &'a Broker,
+    pub(super) settings: GroupSettings,
+    pub(super) patience_ms: i64,
+    /// The date at which the monotonic clock began. The rules use a time that never jumps, but that other brokers can compare.
+    origin_ms: i64,
+    pub(super) tracked: HashMap<PairKey, Tracked>,
+    /// Since when each group with a habit has run without a pause.
+    pub(super) running_since: HashMap<PairKey, i64>,
+    /// The logs in which the last review has judged a member by its fetches. Their positions stay.
+    logs_of_members: HashSet<LogId>,
+    /// The earliest and the latest time of the next review.
+    next: (Duration, Duration),
+    /// The earliest time of a review that only the disk limit wants.
+    rested_at: Duration,
+    /// A checksum of the bounds of all logs at the last review.
+    bounds: i64,
+}
+
+/// The state of one review.
+#[derive(Default)]
+pub(super) struct Pass {
+    pub(super) now: i64,
+    /// For each log that has lost records: the start up to which the losses are counted, and the present one.
+    pub(super) deleted: HashMap<LogId, (Offset, Offset)>,
+    /// The lowest position of any group in each log. Only the disk limit needs it.
+    pub(super) read_ends: Option<HashMap<LogId, Offset>>,
+    /// The logs in which a group stands before the start.
+    pub(super) overtaken: HashSet<LogId>,
+    /// The logs in which a group has no valid commit.
+    pub(super) exposed: HashSet<LogId>,
+    /// The clients of deleted topics that have left out the first records of a new one.
+    pub(super) late_starts: HashMap<LogId, Vec<Skip>>,
+    /// The topics from which the disk limit will soon take records.
+    pub(super) crowding: HashSet<TopicId>,
+    pub(super) logs_of_members: HashSet<LogId>,
+    /// The logs that another broker has led at the start or the end of the review.
+    foreign: HashSet<LogId>,
+    pub(super) seen: HashSet<PairKey>,
+    pub(super) faults: HashMap<PairKey, Tracked>,
+    pub(super) cases: Cases,
+    /// The queues from which the broker holds jobs back, because too many have failed.
+    pub(super) stalled: BTreeMap<Arc<str>, usize>,
+    /// Whether no broker has ever counted a loss, as after an upgrade.
+    pub(super) is_first_count: bool,
+    pub(super) has_backlog: bool,
+    pub(super) reads: usize,
+    cost: Duration,
+}
+
+impl<'a> Reviewer<'a> {
+    pub(super) fn new(broker: &'a Broker, settings: GroupSettings) -> Self {
+        let clock = broker.clock();
+        let given = broker.settings().given(PATIENCE_SETTING).cloned();
+        Self {
+            broker,
+            settings,
+            patience_ms: if let Some(Value::Number(ms)) = given { ms } else { PATIENCE_MS },
+            origin_ms: clock.wall().0 - clock.monotonic().as_millis() as i64,
+            tracked: HashMap::new(),
+            running_since: HashMap::new(),
+            logs_of_members: HashSet::new(),
+            next: Default::default(),
+            rested_at: Duration::ZERO,
+            bounds: 0,
+        }
+    }
+
+    /// How long the reviewer may wait for the monitor's timer.
+    pub(super) fn pause_max(&self) -> Duration {
+        let usual = Some(self.interval()).filter(|it| *it < TICK).unwrap_or(IDLE_INTERVAL);
+        self.time_until_holds().map_or(usual, |it| it.min(usual))
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        let now = self.broker.clock().monotonic();
+        now >= self.next.1
+            || (now >= self.next.0 && self.bounds_checksum() != self.bounds)
+            || self.time_until_holds() == Some(Duration::ZERO)
+    }
+
+    /// Returns whether it has succeeded. After a failure, the conditions stay as they are.
+    pub(super) async fn review(&mut self) -> bool {
+        let env = self.broker.env();
+        let began = self.broker.clock().monotonic();
+        let mut pass = Pass { now: self.origin_ms + began.as_millis() as i64, ..Pass::default() };
+        env.reviews.are_holds_outdated.store(false, Ordering::Release);
+        let result = self.review_groups(&mut pass).await;
+        self.rested_at = began + pass.cost;
+        // The timer is not exact, and must not miss a turn.
+        let earliest = began + pass.cost.max(self.interval() / 2);
+        let idle = Duration::from_millis(self.patience_ms as u64).min(IDLE_INTERVAL);
+        let is_idle = result.is_ok() && !pass.has_backlog;
+        self.next = (earliest, if is_idle { earliest.max(began + idle) } else { earliest });
+        match &result {
+            Ok(()) => {
+                env.fetch_positions.watch_skips(mem::take(&mut pass.exposed), began);
+                self.finish(pass);
+            }
+            Err(error) => {
+                Cases::set_unknown(&env.conditions, &format_args!("cannot read the groups: {error}"))
+            }
+        }
+        // The changes stay pending if the store cannot take them, and its failure has a condition of its own.
+        let _ = env.notebook.synchronize().await;
+        losses::publish(env, &self.broker.topics());
+        result.is_ok()
+    }
+
+    /// `None` unless the disk limit wants a review.
+    fn time_until_holds(&self) -> Option<Duration> {
+        let is_wanted = self.broker.env().reviews.are_holds_outdated.load(Ordering::Acquire);
+        is_wanted.then(|| self.rested_at.saturating_sub(self.broker.clock().monotonic()))
+    }
+
+    fn interval(&self) -> Duration {
+        Duration::from_millis(self.patience_ms as u64 / 4).min(TICK)
+    }
+
+    async fn review_groups(&mut self, pass: &mut Pass) -> Result<(), StateStoreError> {
+        let broker = self.broker;
+        let mut last = None::<Arc<str>>;
+        self.bounds = self.bounds_checksum();
+        // Another broker may have counted a loss, or stored a fault, before it handed over a partition.
+        let _ = broker.env().notebook.synchronize().await;
+        let topics = broker.topics();
+        pass.stalled = broker.queues.stalled_groups();
+        pass.is_first_count = broker.env().notebook.pages().has_no_losses();
+        self.look_at_logs(&topics, pass);
+        let fetches = self.fetches(&topics);
+        pass.late_starts = broker.env().fetch_positions.late_starts();
+        pass.has_backlog = !fetches.late.is_empty() || !pass.late_starts.is_empty();
+        let mut unlisted: HashSet<_> = fetches.earlier.keys().copied().collect();
+        let mut holds = broker.settings().retention_disk_percent.map(|_| DiskHolds::default());
+        loop {
+            let mut page = broker.storage().groups().list_groups(last.as_deref(), GROUP_PAGE).await?;
+            let Some(end) = page.last() else { break };
+            last = Some(end.id.clone());
+            page.retain(|it| !it.id.starts_with(MARK_PREFIX));
+            let reading = Vec::from_iter(
+                page.iter().map(|it| group_positions::read(broker, &self.settings, it, &fetches)),
+            );
+            for (group, places) in page.iter().zip(join_all(reading).await) {
+                let places = places?;
+                pass.cost += TIME_PER_GROUP + TIME_PER_PLACE * places.len() as u32;
+                self.excuse_late_members(group, pass).await?;
+                let is_spared = match &mut holds {
+                    Some(holds) => self.hold_records(group, &places, holds).await?,
+                    None => false,
+                };
+                self.judge_group(group, &places, is_spared, pass).await?;
+                unlisted.remove(&GroupKey::of(&group.id));
+            }
+        }
+        // The broker deletes a group without commits between two starts of its consumer.
+        for (key, known) in self.tracked.iter().filter(|(key, _)| unlisted.contains(&key.group())) {
+            self.await_member(*key, known, pass);
+        }
+        pass.has_backlog |= holds.is_some_and(|it| it.publish(&topics, &broker.env().conditions));
+        Ok(())
+    }
+
+    /// Notes the deletions before any offset is read. A later deletion belongs to the next review.
+    fn look_at_logs(&self, topics: &Topics, pass: &mut Pass) {
+        let env = self.broker.env();
+        let settings = self.broker.settings();
+        for topic in topics.all() {
+            let mut taken = 0;
+            for log in &topic.partitions {
+                if !env.ownership.leads(log) {
+                    pass.foreign.insert(log.id());
+                    continue;
+                }
+                let notes = deletion_notes(&**log);
+                let count = notes.take_count_of_disk_limit();
+                if notes.is_protected() {
+                    taken += count;
+                }
+                let start = log.bounds().log_start;
+                if start.0 > 0 {
+                    pass.deleted.insert(log.id(), (losses::counted_start(env, log.id()).min(start), start));
+                }
+            }
+            losses::record(
+                env,
+                None,
+                topic,
+                LossCause::DiskLimit,
+                Count { records: taken, is_partial: false },
+                i64::MAX,
+            );
+        }
+        let Some(percent) = settings.retention_disk_percent else { return };
+        pass.read_ends = Some(HashMap::new());
+        let Some(disk) = self.broker.monitor().disk_use().map(|it| it.dir) else { return };
+        if disk.total_bytes.saturating_sub(disk.free_bytes)
+            >= disk.total_bytes / 100 * u64::from(percent) / 4 * 3
+        {
+            let size = |topic: &Topic| topic.partitions.iter().map(|log| log.local_size()).sum::<u64>();
+            let largest = topics.all().map(|it| size(it)).max().unwrap_or(0);
+            // Small topics do not fill the disk, however full it is.
+            let least = (largest / 4).max(disk.total_bytes / 100);
+            pass.crowding.extend(topics.all().filter(|it| size(it) > least).map(|it| it.id));
+        }
+    }
+
+    /// A client is late if it has not reached the end that the last review saw. This forgets the positions that no member can have.
+    fn fetches(&self, topics: &Topics) -> Fetches {
+        let env = self.broker.env();
+        let now = self.broker.clock().monotonic();
+        let mut fetches =
+            Fetches { patience: Duration::from_millis(self.patience_ms as u64), ..Fetches::default() };
+        let earlier: HashMap<_, _> = (env.notebook.pages().faults.iter().chain(&self.tracked))
+            .filter(|(_, it)| it.basis == Basis::Fetch)
+            .map(|(key, it)| (*key, Offset(it.wait.work())))
+            .collect();
+        let mut wanted: HashSet<_> = env.fetch_positions.all.lock().keys().map(|(log, _)| *log).collect();
+        wanted.extend(earlier.keys().map(|key| key.log()));
+        let logs = topics
+            .all()
+            .flat_map(|topic| (0..).zip(&topic.partitions).map(move |(at, log)| (topic, at, log)));
+        let logs = logs.filter(|(.., log)| wanted.contains(&log.id()) && env.ownership.leads(log));
+        let logs: HashMap<_, _> =
+            logs.map(|(topic, at, log)| (log.id(), (topic, at, log.bounds()))).collect();
+        for (key, offset) in earlier {
+            let position =
+                logs.get(&key.log()).map(|(topic, partition, _)| ((*topic).clone(), *partition, offset));
+            fetches.earlier.entry(key.group()).or_default().extend(position);
+        }
+        let starts = mem::take(&mut *env.fetch_positions.starts.lock());
+        let mut positions = env.fetch_positions.all.lock();
+        for (key, fetcher) in starts {
+            let offset = positions.get(&(key.log(), fetcher)).and_then(|it| it.offset(now));
+            if let Some((offset, (topic, partition, bounds))) = offset.zip(logs.get(&key.log()))
+                && offset < bounds.last_stable
+            {
+                fetches.started.entry(key.group()).or_default().push(((*topic).clone(), *partition, offset));
+            }
+        }
+        let is_crowded = positions.len() * POSITION_BYTES > env.reviews.bytes_max / 8;
+        positions.retain(|(log, fetcher), position| {
+            let Some((topic, partition, bounds)) = logs.get(log) else { return !wanted.contains(log) };
+            let offset = position.offset(now);
+            let end = mem::replace(&mut position.reviewed_end, bounds.last_stable);
+            let idle_ms = (now - position.fetched_at.min(now)).as_millis() as i64;
+            let late = offset.filter(|it| *it < end.max(bounds.log_start));
+            if let Some(offset) = late {
+                fetches.late.entry(*fetcher).or_default().push(((*topic).clone(), *partition, offset));
+            }
+            self.logs_of_members.contains(log)
+                || position.has_late_start()
+                || idle_ms < if late.is_some() || is_crowded { self.patience_ms.min(DAY_MS) } else { DAY_MS }
+        });
+        fetches
+    }
+
+    fn finish(&mut self, mut pass: Pass) {
+        let env = self.broker.env();
+        let topics = self.broker.topics();
+        self.record_late_starts(&topics, &pass);
+        self.tracked.retain(|key, _| pass.seen.contains(key));
+        self.tracked.shrink_to(2 * self.tracked.len());
+        let positions = env.fetch_positions.all.lock().len();
+        env.reviews
+            .bytes
+            .store(self.tracked.len() * TRACKED_BYTES + positions * POSITION_BYTES, Ordering::Relaxed);
+        self.logs_of_members = mem::take(&mut pass.logs_of_members);
+        for log in topics.all().flat_map(|it| &it.partitions) {
+            pass.foreign.extend((!env.ownership.leads(log)).then(|| log.id()));
+            if let Some(ends) = &pass.read_ends {
+                deletion_notes(&**log).set_read_end(ends.get(&log.id()).copied().unwrap_or(Offset::ZERO));
+            }
+        }
+        self.changes(&pass, &topics).into_iter().for_each(|change| env.notebook.change(change));
+        *env.reviews.counted.lock() = pass.deleted.iter().map(|(log, (_, start))| (*log, *start)).collect();
+        mem::take(&mut pass.cases).publish(&env.conditions);
+    }
+
+    /// Brings the notebook's entries about this broker's logs up to date, and removes those that are too old.
+    fn changes(&mut self, pass: &Pass, topics: &Topics) -> Vec<Change> {
+        let pages = self.broker.env().notebook.pages();
+        let wall = self.broker.clock().wall().0;
+        let mut changes = Vec::new();
+        for log in &pass.overtaken {
+            let start = pass.deleted.get(log).map(|(_, start)| start.0);
+            changes.extend(
+                (pages.counted.get(&log.0) != start.as_ref()).then_some(Change::Counted(log.0, start)),
+            );
+        }
+        let is_unused =
+            |log: &&u64| !pass.foreign.contains(&LogId(**log)) && !pass.overtaken.contains(&LogId(**log));
+        changes.extend(pages.counted.keys().filter(is_unused).map(|log| Change::Counted(*log, None)));
+        for (key, tracked) in &pass.faults {
+            let is_stored =
+                pages.faults.get(key).is_some_and(|it| it.wait.verdict() == tracked.wait.verdict());
+            changes.extend((!is_stored).then_some(Change::Fault(*key, Some(*tracked))));
+        }
+        let has_ended = |key: &&PairKey| !pass.foreign.contains(&key.log()) && !pass.faults.contains_key(key);
+        changes.extend(pages.faults.keys().filter(has_ended).map(|key| Change::Fault(*key, None)));
+        self.running_since.retain(|key, _| pages.habits.contains_key(key));
+        let ended = pages
+            .habits
+            .iter()
+            .filter(|(key, it)| it.is_over(self.running_since.get(key).copied(), pass.now));
+        changes.extend(ended.map(|(key, _)| Change::Habit(*key, None)));
+        changes.extend(pages.losses.iter().any(|it| it.is_forgotten(wall)).then_some(Change::Age(wall)));
+        let announced = pages
+            .losses
+            .iter()
+            .filter(|it| it.cause == LossCause::DeletedTopic && wall - it.at > DELETION_MS_MAX);
+        changes.extend(
+            announced.filter_map(|it| topics.with_id(TopicId(it.topic_id))).map(|it| Change::Survived(it.id)),
+        );
+        changes
+    }
+
+    fn bounds_checksum(&self) -> i64 {
+        let topics = self.broker.topics();
+        let version = self.broker.ownership().view().versions.settings;
+        let bounds =
+            topics.all().filter(|it| !it.is_internal).flat_map(|it| &it.partitions).map(|log| log.bounds());
+        bounds.fold(version as i64, |sum, it| {
+            sum.wrapping_mul(31).wrapping_add(it.log_start.0).wrapping_add(it.high_watermark.0)
+        })
+    }
+}
+
+/// The cause of the deletion that has led to the present start of a log. `None` for compaction, which is no loss.
+pub(super) fn cause_of_deletion(log: &dyn Log, start: Offset) -> Option<LossCause> {
+    match deletion_notes(log).cause_of(start) {
+        Some(DeletedBy::Retention) => Some(LossCause::Retention),
+        Some(DeletedBy::DiskLimit) => Some(LossCause::DiskLimit),
+        Some(DeletedBy::Request) => Some(LossCause::Request),
+        Some(DeletedBy::Compaction) => None,
+        None => Some(LossCause::Unknown),
+    }
+}

@@ -1,0 +1,299 @@
+//! Lists and cancels the waiting records of a schedule, on any broker. HTTP and the command line make the same calls.
+//!
+//! A cancellation and an append both begin with a commit that takes the record from its route. So only one of them gets it.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use base64::{Engine, engine::general_purpose::STANDARD};
+use bytes::Bytes;
+use ottla_records::{Record, RecordBatch, TimestampMs};
+use ottla_security::Operation;
+use ottla_storage::{Destination, PendingRecord, QueueChange, Route, RouteSummary, StateStoreError};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use thiserror::Error;
+use tokio::{
+    sync::{Semaphore, SemaphorePermit},
+    time::{Instant, timeout},
+};
+
+use super::{
+    context::Delivery,
+    copies::STEP_BYTES,
+    scan::{Cursor, Scan},
+    uncopied::Incomplete,
+};
+use crate::{
+    DeletionProtected,
+    metadata::route_sources::{detached, is_outgoing, is_retry, source_name},
+};
+
+/// A call searches for this long, and then returns a cursor. It also waits this long for its turn.
+const PATIENCE: Duration = Duration::from_secs(4);
+/// The usual and the greatest number of records in a page.
+const PAGE: (usize, usize) = (50, 500);
+/// A list shows this many bytes of a key and of a value.
+const SHOWN_BYTES: usize = 256;
+/// The step of a list without a key, which needs only the first records of each route.
+const SHORT_STEP_BYTES: usize = 16 << 10;
+
+/// Its JSON is a part of the protocol between the command line and the broker.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ScheduleCall {
+    /// Otherwise it lists the records.
+    pub cancels: bool,
+    /// The topic with the schedule. It need not exist any more.
+    pub topic: String,
+    pub key: Option<String>,
+    pub key_base64: Option<String>,
+    /// A cancellation without a key needs this, so that a forgotten key cancels nothing.
+    pub all: bool,
+    /// The field `next` of the answer before.
+    pub after: Option<String>,
+    pub limit: Option<usize>,
+}
+
+#[derive(Debug, Error)]
+pub enum ScheduleError {
+    #[error("{0}")]
+    Invalid(String),
+    #[error("there is no topic {0} with a schedule.target, and no scheduled record comes from there")]
+    NoSchedule(String),
+    #[error("the broker is busy with scheduled records, or is stopping; try again")]
+    Busy,
+    #[error("records may still be waiting: {why}; try again. Cancelled so far: {cancelled}")]
+    Unfinished { why: String, cancelled: u64 },
+    #[error(transparent)]
+    Protected(#[from] DeletionProtected),
+    #[error(transparent)]
+    Store(#[from] StateStoreError),
+}
+
+impl ScheduleCall {
+    /// The permission that it needs on the topic.
+    pub fn operation(&self) -> Operation {
+        if self.cancels { Operation::Delete } else { Operation::Read }
+    }
+
+    /// Its line in the audit log. `None` if it only reads, or was refused.
+    pub fn change(&self, outcome: &Result<Value, ScheduleError>) -> Option<&'static str> {
+        self.cancels.then_some(match outcome {
+            Ok(_) if self.all => "cancelled all scheduled records",
+            Ok(_) => "cancelled the scheduled records of a key",
+            Err(ScheduleError::Invalid(_) | ScheduleError::NoSchedule(_) | ScheduleError::Protected(_)) => {
+                return None;
+            }
+            Err(_) => "may have cancelled some scheduled records",
+        })
+    }
+
+    fn key(&self) -> Result<Option<Bytes>, ScheduleError> {
+        match (&self.key, &self.key_base64, self.all) {
+            (Some(text), None, false) => Ok(Some(text.clone().into())),
+            (None, Some(text), false) => {
+                STANDARD.decode(text).map(|it| Some(it.into())).map_err(|_| "the key is not valid Base64")
+            }
+            (None, None, all) if all || !self.cancels => Ok(None),
+            _ => Err("give exactly one of key, key_base64 and all=true"),
+        }
+        .map_err(|why| ScheduleError::Invalid(why.into()))
+    }
+
+    fn cursor(&self) -> Result<Option<Cursor>, ScheduleError> {
+        let parse = |text: &str| {
+            let (due, number) = text.split_once('_')?;
+            Some((TimestampMs(due.parse().ok()?), number.parse().ok()?))
+        };
+        let invalid = || ScheduleError::Invalid("after must be the field next of an earlier answer".into());
+        self.after.as_deref().map(|it| parse(it).ok_or_else(invalid)).transpose()
+    }
+}
+
+impl Delivery {
+    /// The caller must check the call's [permission](ScheduleCall::operation).
+    pub async fn answer_schedule_call(&self, call: &ScheduleCall) -> Result<Value, ScheduleError> {
+        let source = &*call.topic;
+        let key = call.key()?;
+        let after = call.cursor()?;
+        let limit = call.limit.unwrap_or(PAGE.0);
+        if !(1..=PAGE.1).contains(&limit) {
+            return Err(ScheduleError::Invalid(format!("the limit must be from 1 to {}", PAGE.1)));
+        }
+        // Another broker may just have set the schedule or the protection, or added partitions.
+        self.controller.catch_up().await?;
+        if after.is_none()
+            && self.with_schedule(source).is_none()
+            && self.routes_from(source).await?.is_empty()
+        {
+            return Err(ScheduleError::NoSchedule(source.into()));
+        }
+        let mut cancelled = 0;
+        let copied = if call.cancels && call.all {
+            self.check_deletion_protection(source)?;
+            self.skip_unread(source, &mut cancelled).await
+        } else if after.is_none() {
+            self.await_copies(source, key.as_ref()).await
+        } else {
+            Ok(())
+        };
+        let mut scan = Scan::new(self.routes_from(source).await?, after);
+        if !call.cancels {
+            let mut page = self.list(&mut scan, key.as_ref(), limit).await?;
+            page["incomplete"] = copied.and(self.check_settled(&scan)).err().map(|it| it.to_string()).into();
+            return Ok(page);
+        }
+        let next = match &key {
+            Some(key) => self.cancel_key(&mut scan, key, &mut cancelled).await,
+            None => self.cancel_routes(&scan.routes, &mut cancelled).await.map(|()| None),
+        };
+        self.waiting.changed.notify_one();
+        match (next, copied.and(self.check_settled(&scan))) {
+            (Ok(next), Ok(())) => Ok(json!({ "cancelled": cancelled, "next": next.map(cursor_text) })),
+            (Err(why), _) => Err(ScheduleError::Unfinished { why: why.to_string(), cancelled }),
+            (_, Err(why)) => Err(ScheduleError::Unfinished { why: why.to_string(), cancelled }),
+        }
+    }
+
+    fn check_deletion_protection(&self, source: &str) -> Result<(), DeletionProtected> {
+        let topics = self.catalog.topics();
+        topics.named(source).map_or(Ok(()), |topic| topics.check_deletion_protection(topic))
+    }
+
+    async fn routes_from(&self, source: &str) -> Result<Vec<RouteSummary>, StateStoreError> {
+        let mut routes = self.env.storage.groups().routes().await?;
+        routes.retain(|RouteSummary { route, .. }| {
+            route.topic().is_some()
+                && !route.has_dead_letters()
+                && !is_outgoing(route)
+                && !is_retry(route)
+                && source_name(route) == source
+        });
+        Ok(routes)
+    }
+
+    /// A move puts records into routes that the scan does not know, or has passed.
+    fn check_settled(&self, scan: &Scan) -> Result<(), Incomplete> {
+        if scan.routes.iter().any(|it| self.moves_to(&it.route).is_some()) {
+            Err(Incomplete::Moving)
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn list(&self, scan: &mut Scan, key: Option<&Bytes>, limit: usize) -> Result<Value, ScheduleError> {
+        let _turn = turn(&self.waiting.listing).await?;
+        let mut items = BTreeMap::<Cursor, Value>::new();
+        let deadline = Instant::now() + PATIENCE;
+        let bytes = if key.is_some() { STEP_BYTES } else { SHORT_STEP_BYTES };
+        // One item more than the limit shows that another page follows.
+        let has_space = |items: &BTreeMap<Cursor, Value>, at: Cursor| {
+            items.len() <= limit || items.last_key_value().is_some_and(|(last, _)| at < *last)
+        };
+        while let Some((summary, cursor)) = scan.route().zip(scan.cursor())
+            && has_space(&items, cursor)
+            && (Instant::now() < deadline || !scan.has_advanced())
+        {
+            let records = scan.peek(self.env.storage.groups(), bytes).await?;
+            for (number, record) in &records {
+                if has_space(&items, (record.due, *number)) && key.is_none_or(|key| has_key(record, key)) {
+                    items.insert((record.due, *number), self.describe(&summary.route, record));
+                }
+                if items.len() > limit + 1 {
+                    items.pop_last();
+                }
+            }
+            scan.pass(&records);
+        }
+        let last = items.keys().nth(limit - 1).copied().filter(|_| items.len() > limit);
+        let next = last.into_iter().chain(scan.cursor()).min();
+        items.retain(|at, _| next.is_none_or(|next| *at <= next));
+        let waiting: u64 = scan.routes.iter().map(|it| it.records).sum();
+        let mut page = json!({ "waiting": waiting, "next": next.map(cursor_text) });
+        page["items"] = items.into_values().collect();
+        Ok(page)
+    }
+
+    /// Returns the cursor if the time has run out.
+    async fn cancel_key(
+        &self,
+        scan: &mut Scan,
+        key: &Bytes,
+        cancelled: &mut u64,
+    ) -> Result<Option<Cursor>, ScheduleError> {
+        let store = self.env.storage.groups();
+        let deadline = Instant::now() + PATIENCE;
+        while let Some(summary) = scan.route()
+            && (Instant::now() < deadline || !scan.has_advanced())
+        {
+            // SQLite gives the numbers of deleted records to new ones, so nothing else may delete any during a step.
+            let _turn = turn(&self.appending).await?;
+            let records = scan.peek(store, STEP_BYTES).await?;
+            let numbers = Vec::from_iter(records.iter().filter(|it| has_key(&it.1, key)).map(|it| it.0));
+            let count = numbers.len() as u64;
+            if count > 0 {
+                match store.change_queues(vec![QueueChange::Take(summary.route.to_row(), numbers)]).await {
+                    // Another broker has taken one of them.
+                    Err(StateStoreError::Refused(_)) if Instant::now() < deadline => continue,
+                    taken => taken?,
+                }
+            }
+            *cancelled += count;
+            scan.pass(&records);
+        }
+        Ok(scan.cursor())
+    }
+
+    /// Only renames the routes. `append.rs` then deletes their records in steps.
+    async fn cancel_routes(&self, routes: &[RouteSummary], cancelled: &mut u64) -> Result<(), ScheduleError> {
+        let rename = |RouteSummary { route, .. }: &RouteSummary| {
+            let source = detached(route, &*self.env.random);
+            QueueChange::Rename(
+                route.to_row(),
+                Route { source, destination: Destination::Cancelled }.to_row(),
+            )
+        };
+        if !routes.is_empty() {
+            self.env.storage.groups().change_queues(routes.iter().map(rename).collect()).await?;
+        }
+        *cancelled += routes.iter().map(|it| it.records).sum::<u64>();
+        Ok(())
+    }
+
+    fn describe(&self, route: &Route, pending: &PendingRecord) -> Value {
+        let partition = match &route.destination {
+            Destination::Scheduled { topic, partition } => {
+                self.catalog.topics().named(topic).map(|it| partition % it.partitions.len() as i32)
+            }
+            _ => None,
+        };
+        let mut item = json!({ "due": pending.due.0, "target": route.topic(), "partition": partition });
+        let shown = |bytes: &[u8]| bytes[..bytes.len().min(SHOWN_BYTES)].to_vec();
+        let [key, value] = open(pending, |it| [it.key, it.value].map(|it| it.map(shown))).unwrap_or_default();
+        (item["key"], item["key_base64"]) = match key.map(String::from_utf8).transpose() {
+            Ok(text) => (text.into(), Value::Null),
+            Err(error) => (Value::Null, STANDARD.encode(error.as_bytes()).into()),
+        };
+        item["preview"] = value.as_deref().map(String::from_utf8_lossy).into();
+        item
+    }
+}
+
+async fn turn(turns: &Semaphore) -> Result<SemaphorePermit<'_>, ScheduleError> {
+    timeout(PATIENCE, turns.acquire()).await.ok().and_then(Result::ok).ok_or(ScheduleError::Busy)
+}
+
+fn has_key(pending: &PendingRecord, key: &[u8]) -> bool {
+    open(pending, |it| it.key == Some(key)) == Some(true)
+}
+
+/// `None` if the batch is damaged.
+fn open<T>(pending: &PendingRecord, with: impl FnOnce(&Record<'_>) -> T) -> Option<T> {
+    let batch = RecordBatch::parse(pending.batch.clone()).ok()?;
+    let record = batch.records().ok()?.next()?.ok()?;
+    Some(with(&record))
+}
+
+fn cursor_text((due, number): Cursor) -> String {
+    format!("{}_{number}", due.0)
+}

@@ -1,0 +1,216 @@
+//! Schedules. The leader reads the committed records of a topic with `schedule.target`. One commit stores their copies as pending
+//! records and moves its position, which is the row of the empty group. Retention and compaction stop at that position.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use ottla_records::{Offset, Record};
+use ottla_storage::{
+    Destination, Log, PendingRecord, QueueChange, ReadError, Route, ShareKey, ShareRow, StateStoreError,
+    conditions::Case,
+};
+use tokio::time::sleep;
+
+use super::{context::Delivery, copies, letter};
+use crate::{
+    Topic,
+    metadata::ownership::ShardWatch,
+    queues::{QueueError, start_at},
+    records::{log_watch::Watcher, schemas::due_time},
+    services::failures::SKIPPED_RECORDS,
+    topics::read::Isolation,
+};
+
+/// The wait after a failure, and the least time between two looks at all topics while none has a schedule.
+const PAUSE: Duration = Duration::from_millis(500);
+const IDLE_INTERVAL: Duration = Duration::from_millis(50);
+/// The longest name of a topic.
+const NAME_BYTES_MAX: usize = 249;
+const READING: &str = "reading scheduled records";
+
+/// A partition with scheduled records that this broker leads.
+struct Source {
+    topic: Arc<Topic>,
+    partition: i32,
+    target: Arc<str>,
+}
+
+/// How far a source is copied.
+struct Position {
+    row: ShareRow,
+    /// Spreads the records without a key.
+    turn: usize,
+}
+
+impl Source {
+    fn log(&self) -> &Arc<dyn Log> {
+        &self.topic.partitions[self.partition as usize]
+    }
+
+    /// If retention also waits for groups, `queues/retention.rs` releases the records instead.
+    fn release_before(&self, offset: Offset) {
+        if !self.topic.waits_for_readers() {
+            self.log().release_before(offset);
+        }
+    }
+}
+
+impl Delivery {
+    /// Never returns.
+    pub(super) async fn read_schedules(&self, watcher: &Watcher) {
+        let mut topics = self.catalog.topic_changes();
+        let mut shards = ShardWatch::new(&self.env.ownership);
+        let mut positions = BTreeMap::new();
+        loop {
+            let sources = self.sources();
+            positions.retain(|key, _| sources.binary_search_by_key(&key, |it| &it.0).is_ok());
+            if sources.is_empty() {
+                sleep(IDLE_INTERVAL).await;
+            }
+            let watch = watcher.watch(sources.iter().map(|(_, it)| it.log()));
+            let mut paused = BTreeMap::new();
+            loop {
+                let mut has_more = false;
+                // A step after a pause claims the position again. That would make the cancellation of a full schedule fail.
+                paused.retain(|_, until| self.waiting.is_full() || *until > self.env.clock.monotonic());
+                for (key, source) in &sources {
+                    if paused.contains_key(key) {
+                        continue;
+                    }
+                    let stepped = self.step(source, positions.remove(key)).await;
+                    let report = |error: &QueueError| {
+                        self.env.failures.failed_in(&source.log().name(), READING, error)
+                    };
+                    if let Ok(Some(position)) = stepped.inspect_err(report) {
+                        has_more |= position.row.start < source.log().bounds().last_stable;
+                        positions.insert(key.clone(), position);
+                    } else {
+                        paused.insert(key, self.env.clock.monotonic() + PAUSE);
+                    }
+                }
+                let pause = has_more.then_some(Duration::ZERO).or((!paused.is_empty()).then_some(PAUSE));
+                tokio::select! {
+                    biased;
+                    _ = topics.changed() => break,
+                    () = shards.changed() => break,
+                    _ = watch.advanced() => {}
+                    () = sleep(pause.unwrap_or_default()), if pause.is_some() => {}
+                }
+            }
+        }
+    }
+
+    /// Sorted by their keys.
+    fn sources(&self) -> Vec<(ShareKey, Source)> {
+        let mut sources = Vec::new();
+        for topic in self.catalog.topics().all() {
+            let Some(target) = &topic.settings.schedule_target else { continue };
+            for (partition, _) in
+                (0..).zip(&topic.partitions).filter(|(_, log)| self.env.ownership.leads(log))
+            {
+                let key = ShareKey { group: Arc::default(), partition: topic.offset_key(partition) };
+                sources.push((key, Source { topic: topic.clone(), partition, target: target.clone() }));
+            }
+        }
+        sources.sort_by(|one, other| one.0.cmp(&other.0));
+        sources
+    }
+
+    /// Claims the row with the schedule's position in a partition.
+    pub(super) async fn claim_position(&self, topic: &Topic, partition: i32) -> Result<ShareRow, QueueError> {
+        let key = ShareKey { group: Arc::default(), partition: topic.offset_key(partition) };
+        let new = start_at(key.clone(), Offset(0), topic.partitions.len(), &*self.env.random);
+        self.env.storage.groups().claim_share(key, new.version, Some(new)).await?.ok_or(QueueError::NoGroup)
+    }
+
+    /// Stores copies of the next records. Returns the new position, or `None` if the schedule must pause.
+    async fn step(&self, source: &Source, known: Option<Position>) -> Result<Option<Position>, QueueError> {
+        let store = self.env.storage.groups();
+        let log = source.log();
+        let was_known = known.is_some();
+        let Position { mut row, mut turn } = match known {
+            Some(position) => position,
+            None => {
+                let row = self.claim_position(&source.topic, source.partition).await?;
+                Position { turn: row.start.plus(source.partition.into()).0 as usize, row }
+            }
+        };
+        let bounds = log.bounds();
+        let mut changes = Vec::new();
+        if (0..row.start.0).contains(&bounds.high_watermark.0) {
+            // A repair has cut the log. The records that come next must not count as copied.
+            row.start = bounds.high_watermark;
+        } else {
+            source.release_before(row.start);
+            if row.start >= bounds.last_stable {
+                return Ok(Some(Position { row, turn }));
+            }
+            let Some(copied) = self.copy(source, row.start, bounds.last_stable, &mut turn).await? else {
+                return Ok(None);
+            };
+            (row.start, changes) = copied;
+        }
+        row.version += 1;
+        changes.insert(0, QueueChange::Advance(row.clone()));
+        match store.change_queues(changes).await {
+            // A cancellation has moved the position.
+            Err(StateStoreError::Refused(_)) if was_known => return Ok(None),
+            changed => changed?,
+        }
+        source.release_before(row.start);
+        self.waiting.changed.notify_one();
+        Ok(Some(Position { row, turn }))
+    }
+
+    /// Returns the offset at which to go on, and the changes that store the copies. `None` if a limit holds the schedule back.
+    async fn copy(
+        &self,
+        source: &Source,
+        start: Offset,
+        end: Offset,
+        turn: &mut usize,
+    ) -> Result<Option<(Offset, Vec<QueueChange>)>, ReadError> {
+        if self.waiting.is_full() {
+            return Ok(None);
+        }
+        let env = self.env.clone();
+        let name = source.log().name();
+        let partition = source.partition;
+        let partitioner = self.partitioner(&source.topic.name, Some(partition), &source.target);
+        let now = env.clock.wall();
+        let copy = move |record: &Record<'_>| {
+            let due = due_time(record, now).inspect_err(|error| {
+                let why = format!("offset {} of {name} is due at once: {error}", record.offset);
+                // No condition: the record is delivered, and newer ones with this mistake are refused.
+                env.notices.failed("scheduling a record", &why);
+            });
+            let due = due.unwrap_or(now);
+            let pending = PendingRecord { due, batch: copies::renewed(record, due, copies::batch_of) };
+            Some((partitioner.choose(record.key), pending))
+        };
+        let request = copies::step(start.0..end.0, Isolation::Committed);
+        let page = self.reader.read(source.log(), request, copy).await?;
+        let Some(unreadable) = page.unreadable.filter(|_| page.next == start) else {
+            return Ok(Some((
+                page.next,
+                partitioner.add(&source.topic.name, &source.target, page.items, turn),
+            )));
+        };
+        // Producers cannot write such records to a topic with a schedule, but the topic may have had them before.
+        let next = unreadable.offsets.end;
+        // Their letter is stored in the commit that passes them. It waits until somebody creates its topic.
+        let topic = letter_topic(&self.env.settings().queues.dead_letter_prefix, &source.topic.name);
+        let why = format!("the schedule has skipped to offset {next}: {unreadable}");
+        let detail = format!("{why}. It writes a dead letter to {topic}");
+        self.env.conditions.raise(&SKIPPED_RECORDS, Case::of_log(&source.log().name(), &detail));
+        let batch = letter::of_schedule(&source.topic.name, partition, unreadable.offsets.start.0, why, now);
+        let route =
+            Route { source: Arc::default(), destination: Destination::DeadLetters { topic, partition } };
+        Ok(Some((next, vec![QueueChange::Add(route.to_row(), vec![PendingRecord { due: now, batch }])])))
+    }
+}
+
+/// The dead-letter topic of a schedule. It must differ from the source, and have a valid name.
+fn letter_topic(prefix: &str, source: &str) -> Arc<str> {
+    let name = [if prefix.is_empty() { "dlq." } else { prefix }, source].concat();
+    name[..name.floor_char_boundary(NAME_BYTES_MAX)].into()
+}
