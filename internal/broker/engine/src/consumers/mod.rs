@@ -7,11 +7,13 @@
 //! | `history` | the stored losses, faults and usual pauses of groups |
 //! | `review_state` | how far the reviews have counted losses, and the requests for the next one |
 //! | `reader_holds` | the records that retention must keep for groups |
+//! | `stored_groups` | walks through all groups in the store |
 
 pub(crate) mod fetch_positions;
 pub(crate) mod history;
 pub(crate) mod reader_holds;
 pub(crate) mod review_state;
 pub mod start_positions;
+pub(crate) mod stored_groups;
 
 pub use self::history::note_offline_deletion;

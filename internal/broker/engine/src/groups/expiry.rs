@@ -31,7 +31,10 @@ use super::{
 };
 use crate::{
     Topic, Topics,
-    consumers::start_positions::{Interests, StoppedGroups},
+    consumers::{
+        start_positions::{Interests, StoppedGroups},
+        stored_groups::StoredGroups,
+    },
     metadata::internal_topics::MARK_PREFIX,
     topics::losses::{self, offsets_of},
 };
@@ -142,34 +145,33 @@ impl Sweep<'_> {
     /// Brings the interests of all groups up to date, and deletes the groups that have neither members, nor offsets, nor interests.
     async fn tidy_groups(&mut self) -> Result<(), GroupError> {
         let groups = self.groups;
-        let mut last = None::<Arc<str>>;
-        loop {
-            let page = groups.store().list_groups(last.as_deref(), PAGE).await?;
-            let Some(end) = page.last() else { return Ok(()) };
-            last = Some(end.id.clone());
-            for group in page.into_iter().filter(|it| groups.parts().env.ownership.coordinates(&it.id)) {
-                if group.kind == Some(GroupKind::Share) {
-                    if !group.has_members {
-                        forget_unused_share_group(groups, &group.id, self.expiry).await?;
-                    }
-                    continue;
+        let mut stored_groups = StoredGroups::all(groups.store(), PAGE);
+        while let Some(group) = stored_groups.next().await? {
+            if !groups.parts().env.ownership.coordinates(&group.id) {
+                continue;
+            }
+            if group.kind == Some(GroupKind::Share) {
+                if !group.has_members {
+                    forget_unused_share_group(groups, &group.id, self.expiry).await?;
                 }
-                let offsets = offsets_of(&groups.parts().env, &group.id).await?;
-                let tidied = groups.ask(&group.id, move |group, step, requester| {
-                    group.tidy(&offsets, step);
-                    // The sweep does not wait for the write, so that many groups share one sync.
-                    drop(requester.send(Ok(group.interests.empty_since())));
-                });
-                match tidied.await {
-                    Ok(Some(since)) if TimestampMs(since) <= self.expiry.cutoff() => {
-                        self.judge_stopped(&group.id).await?;
-                    }
-                    // The owner reports an unreadable group.
-                    Ok(_) | Err(GroupError::Unreadable(_)) => {}
-                    Err(error) => return Err(error),
+                continue;
+            }
+            let offsets = offsets_of(&groups.parts().env, &group.id).await?;
+            let tidied = groups.ask(&group.id, move |group, step, requester| {
+                group.tidy(&offsets, step);
+                // The sweep does not wait for the write, so that many groups share one sync.
+                drop(requester.send(Ok(group.interests.empty_since())));
+            });
+            match tidied.await {
+                Ok(Some(since)) if TimestampMs(since) <= self.expiry.cutoff() => {
+                    self.judge_stopped(&group.id).await?;
                 }
+                // The owner reports an unreadable group.
+                Ok(_) | Err(GroupError::Unreadable(_)) => {}
+                Err(error) => return Err(error),
             }
         }
+        Ok(())
     }
 
     /// Decides about a group without members whose retention time is over.
@@ -264,27 +266,24 @@ pub(super) async fn add_missing_interests(
     is_wanted: impl Fn(&str) -> bool,
 ) -> Result<(), GroupError> {
     let store = groups.store();
-    let mut last = None::<Arc<str>>;
-    loop {
-        let page = store.list_groups(last.as_deref(), PAGE).await?;
-        let Some(end) = page.last() else { return Ok(()) };
-        last = Some(end.id.clone());
-        for group in
-            page.iter().filter(|it| !it.has_members && it.kind != Some(GroupKind::Share) && is_wanted(&it.id))
-        {
-            let stored = store.load_group(&group.id).await?;
-            if stored.is_none_or(|it| split_interests(&it.row).is_ok_and(|(_, it)| !it.has_committed())) {
-                let offsets = offsets_of(&groups.parts().env, &group.id).await?;
-                if !offsets.is_empty() {
-                    let noted = groups.ask(&group.id, move |group, step, requester| {
-                        group.note_stored_commits(&offsets, &step.context.parts.catalog.topics());
-                        drop(requester.send(Ok(())));
-                    });
-                    noted.await?;
-                }
+    let mut stored_groups = StoredGroups::all(store, PAGE);
+    while let Some(group) = stored_groups.next().await? {
+        if group.has_members || group.kind == Some(GroupKind::Share) || !is_wanted(&group.id) {
+            continue;
+        }
+        let stored = store.load_group(&group.id).await?;
+        if stored.is_none_or(|it| split_interests(&it.row).is_ok_and(|(_, it)| !it.has_committed())) {
+            let offsets = offsets_of(&groups.parts().env, &group.id).await?;
+            if !offsets.is_empty() {
+                let noted = groups.ask(&group.id, move |group, step, requester| {
+                    group.note_stored_commits(&offsets, &step.context.parts.catalog.topics());
+                    drop(requester.send(Ok(())));
+                });
+                noted.await?;
             }
         }
     }
+    Ok(())
 }
 
 impl Group {

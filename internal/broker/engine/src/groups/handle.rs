@@ -22,6 +22,7 @@ use super::{
     step::{Requester, Step, StepContext},
     table::{Message, Table, Work},
 };
+use crate::consumers::stored_groups::StoredGroups;
 
 /// How many groups are read from the store at a time.
 const LIST_PAGE: usize = 1000;
@@ -57,17 +58,12 @@ impl Groups {
     /// All groups that this broker coordinates, sorted by name (ListGroups).
     pub async fn list(&self) -> Result<Vec<GroupOverview>, GroupError> {
         let mut groups = BTreeMap::new();
-        let mut last: Option<Arc<str>> = None;
-        loop {
-            let page = self.store().list_groups(last.as_deref(), LIST_PAGE).await?;
-            let Some(end) = page.last() else { break };
-            last = Some(end.id.clone());
-            for listing in page {
-                if self.parts().env.ownership.coordinates(&listing.id)
-                    && is_visible(self.store(), &listing).await?
-                {
-                    groups.insert(listing.id.clone(), GroupOverview::of(listing));
-                }
+        let mut stored_groups = StoredGroups::all(self.store(), LIST_PAGE);
+        while let Some(listing) = stored_groups.next().await? {
+            if self.parts().env.ownership.coordinates(&listing.id)
+                && is_visible(self.store(), &listing).await?
+            {
+                groups.insert(listing.id.clone(), GroupOverview::of(listing));
             }
         }
         groups.extend(self.in_memory().await?.into_iter().map(|group| (group.id.clone(), group)));

@@ -15,7 +15,7 @@ use super::{
     step::{Event, StepContext},
     table::{Message, Table},
 };
-use crate::metadata::ownership::ShardWatch;
+use crate::{consumers::stored_groups::StoredGroups, metadata::ownership::ShardWatch};
 
 /// How many groups are read at a time.
 const LOAD_PAGE: usize = 1000;
@@ -247,14 +247,12 @@ async fn adopt_stopped(groups: Groups, is_wanted: impl Fn(&str) -> bool) -> Even
 
 /// Loads the wanted groups that have members, by a request to each. If that fails, the next request tries again.
 async fn load_some(groups: &Groups, is_wanted: impl Fn(&str) -> bool) -> Result<(), GroupError> {
-    let mut last: Option<Arc<str>> = None;
-    loop {
-        let page = groups.store().list_groups(last.as_deref(), LOAD_PAGE).await?;
-        let Some(end) = page.last() else { return Ok(()) };
-        last = Some(end.id.clone());
+    let mut stored_groups = StoredGroups::all(groups.store(), LOAD_PAGE);
+    while let Some(page) = stored_groups.next_page().await? {
         let wanted = page.iter().filter(|group| group.has_members && is_wanted(&group.id));
         join_all(Vec::from_iter(wanted.map(|group| groups.run(&group.id, |_, _| Ok(()))))).await;
     }
+    Ok(())
 }
 
 async fn load_all(parts: &GroupParts, scheduler: &mut Scheduler) -> Result<(), GroupError> {

@@ -25,6 +25,7 @@ pub use self::{
 };
 use crate::{
     Broker,
+    consumers::stored_groups::StoredGroups,
     groups::{GroupDescription, GroupError, GroupOverview, Groups, is_visible},
 };
 
@@ -143,22 +144,18 @@ async fn first_stored(
 ) -> Result<(Vec<GroupListing>, bool), GroupError> {
     let store = broker.storage().groups();
     let mut first = Vec::new();
-    let mut last = None::<Arc<str>>;
-    loop {
-        let page = store.list_groups(last.as_deref(), GROUP_PAGE).await?;
-        let Some(end) = page.last() else { return Ok((first, false)) };
-        last = Some(end.id.clone());
-        for group in page {
-            if !is_visible(store, &group).await? {
-                continue;
-            }
-            let Some(rest) = bytes_left.checked_sub(group_bytes(&group.id, &group.protocol_type)) else {
-                return Ok((first, true));
-            };
-            bytes_left = rest;
-            first.push(group);
+    let mut stored_groups = StoredGroups::all(store, GROUP_PAGE);
+    while let Some(group) = stored_groups.next().await? {
+        if !is_visible(store, &group).await? {
+            continue;
         }
+        let Some(rest) = bytes_left.checked_sub(group_bytes(&group.id, &group.protocol_type)) else {
+            return Ok((first, true));
+        };
+        bytes_left = rest;
+        first.push(group);
     }
+    Ok((first, false))
 }
 
 /// Adds the current state and members to stored groups.

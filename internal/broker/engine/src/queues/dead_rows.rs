@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_storage::{ShareRow, StateStoreError};
 
 use super::{context::QueueError, table::Queues};
-use crate::{groups::share_rows, services::stored_groups::ShareGroups};
+use crate::{consumers::stored_groups::StoredGroups, groups::share_rows};
 
 impl Queues {
     /// Covers the partitions that this broker leads. Returns `false` if it may have missed a row.
@@ -18,10 +18,10 @@ impl Queues {
         if store.shared_topics().await?.is_empty() {
             return Ok(true);
         }
-        let mut groups = ShareGroups::default();
+        let mut groups = StoredGroups::share_groups(store);
         let mut is_complete = true;
-        while let Some(group) = groups.next(store).await? {
-            for row in store.shares(&group, None).await? {
+        while let Some(group) = groups.next().await? {
+            for row in store.shares(&group.id, None).await? {
                 is_complete &= self.open_if_dead(&row).await.is_ok();
             }
         }

@@ -25,7 +25,7 @@ use super::{
     queue::case,
     table::Queues,
 };
-use crate::{Topic, groups::share_rows, services::stored_groups::ShareGroups};
+use crate::{Topic, consumers::stored_groups::StoredGroups, groups::share_rows};
 
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
 
@@ -86,10 +86,10 @@ impl Queues {
         if holds.is_none() && log_starts == self.reviewed_log_starts.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let mut groups = ShareGroups::default();
+        let mut groups = StoredGroups::share_groups(store);
         let mut is_counted = true;
-        while let Some(group) = groups.next(store).await? {
-            is_counted &= self.review_group(&group, holds.as_deref_mut()).await?;
+        while let Some(group) = groups.next().await? {
+            is_counted &= self.review_group(&group.id, holds.as_deref_mut()).await?;
         }
         if is_counted {
             self.reviewed_log_starts.store(log_starts, Ordering::Relaxed);

@@ -12,8 +12,7 @@ use ottla_storage::{
 
 use super::table::Queues;
 use crate::{
-    groups::share_rows,
-    services::{failures::SKIPPED_RECORDS, stored_groups::ShareGroups},
+    consumers::stored_groups::StoredGroups, groups::share_rows, services::failures::SKIPPED_RECORDS,
 };
 
 impl Queues {
@@ -25,9 +24,9 @@ impl Queues {
         }
         // The empty name belongs to schedules.
         self.rewind_group("").await?;
-        let mut groups = ShareGroups::default();
-        while let Some(group) = groups.next(store).await? {
-            self.rewind_group(&group).await?;
+        let mut groups = StoredGroups::share_groups(store);
+        while let Some(group) = groups.next().await? {
+            self.rewind_group(&group.id).await?;
         }
         Ok(())
     }

@@ -5,7 +5,6 @@
 //! | `env` | [`Env`](crate::Env): the services and the shared state of one broker |
 //! | `periodic` | the table of all periodic work, with its intervals |
 //! | `timer` | wakes the condition checks and the review |
-//! | `stored_groups` | walks through the groups in the store |
 //! | `temporary_database` | keeps derived state in files |
 //! | `failures`, `memory_waits` | turn failed work and long waits for memory into conditions |
 
@@ -13,7 +12,6 @@ pub(crate) mod env;
 pub mod failures;
 pub(crate) mod memory_waits;
 pub mod periodic;
-pub(crate) mod stored_groups;
 pub mod temporary_database;
 pub(crate) mod timer;
 

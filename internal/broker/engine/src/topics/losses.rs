@@ -20,7 +20,10 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     Env, Topic, Topics,
-    consumers::history::{Change, Deletion, Loss, LossCause},
+    consumers::{
+        history::{Change, Deletion, Loss, LossCause},
+        stored_groups::StoredGroups,
+    },
     diagnostics::limited_log::quoted,
     metadata::internal_topics::MARK_PREFIX,
     topics::read::{Unread, first_after, first_unread},
@@ -342,11 +345,8 @@ async fn count_in_doomed(env: &Env, doomed: &[Arc<Topic>]) -> Result<(), StateSt
     let read = Vec::from_iter(doomed.iter().filter(is_read));
     let _followed = follow(env, read.iter().flat_map(|it| &it.partitions).collect()).await;
     for topic in read {
-        let mut last: Option<Arc<str>> = None;
-        loop {
-            let mut page = store.groups_of_topic(topic.id, last.as_deref(), GROUP_PAGE).await?;
-            let Some(end) = page.last() else { break };
-            last = Some(end.id.clone());
+        let mut stored_groups = StoredGroups::of_topic(store, topic.id, GROUP_PAGE);
+        while let Some(mut page) = stored_groups.next_page().await? {
             page.retain(|it| !it.id.starts_with(MARK_PREFIX));
             let reading = Vec::from_iter(page.iter().map(|group| places_in(env, group, topic)));
             for (group, places) in page.iter().zip(join_all(reading).await) {

@@ -1,7 +1,5 @@
 //! Notes a deletion of topics while no broker runs. The next start then reports the losses of their groups.
 
-use std::sync::Arc;
-
 use ottla_health::shortened;
 use ottla_records::TimestampMs;
 use ottla_storage::{
@@ -10,7 +8,7 @@ use ottla_storage::{
 };
 
 use super::contents::{Change, Deletion, Loss, LossCause, NOTE, Pages};
-use crate::metadata::internal_topics::MARK_PREFIX;
+use crate::{consumers::stored_groups::StoredGroups, metadata::internal_topics::MARK_PREFIX};
 
 /// How many groups are listed at a time. An id can have 32 KiB.
 const GROUP_PAGE: usize = 64;
@@ -39,25 +37,23 @@ pub async fn note_offline_deletion(
     }
     for topic in doomed {
         pages.apply(&Change::DeletedName(topic.name.clone(), at));
-        let mut last = None::<Arc<str>>;
-        loop {
-            let page = groups.groups_of_topic(topic.id, last.as_deref(), GROUP_PAGE).await?;
-            let Some(end) = page.last() else { break };
-            last = Some(end.id.clone());
-            for group in page.iter().filter(|it| !it.id.starts_with(MARK_PREFIX)) {
-                let loss = Loss {
-                    group: Some(shortened(&group.id).into()),
-                    topic: topic.name.clone(),
-                    topic_id: topic.id.0,
-                    cause: LossCause::DeletedTopic,
-                    records: 0,
-                    is_partial: true,
-                    at,
-                    reported_at: at,
-                    reported_records: 0,
-                };
-                pages.apply(&Change::Lost(loss, i64::MAX));
+        let mut stored_groups = StoredGroups::of_topic(groups, topic.id, GROUP_PAGE);
+        while let Some(group) = stored_groups.next().await? {
+            if group.id.starts_with(MARK_PREFIX) {
+                continue;
             }
+            let loss = Loss {
+                group: Some(shortened(&group.id).into()),
+                topic: topic.name.clone(),
+                topic_id: topic.id.0,
+                cause: LossCause::DeletedTopic,
+                records: 0,
+                is_partial: true,
+                at,
+                reported_at: at,
+                reported_records: 0,
+            };
+            pages.apply(&Change::Lost(loss, i64::MAX));
         }
     }
     let text =

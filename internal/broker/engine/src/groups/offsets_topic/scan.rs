@@ -14,7 +14,7 @@ use super::{
     format::{self, GroupMetadata},
     published::{Published, STEP_BYTES, STEP_RECORDS},
 };
-use crate::groups::is_visible;
+use crate::{consumers::stored_groups::StoredGroups, groups::is_visible};
 
 /// How many groups or offsets one call of the store returns.
 const PAGE: usize = 250;
@@ -54,19 +54,14 @@ impl Scan<'_> {
         let log = &self.topic.log;
         let now = self.topic.env.clock.wall();
         log.with_records(self.epoch, move |it, _| it.begin_scan(now)).await?;
-        let mut last: Option<Arc<str>> = None;
-        loop {
-            let page = self.topic.env.storage.groups().list_groups(last.as_deref(), PAGE).await?;
-            let Some(end) = page.last() else { break };
-            last = Some(end.id.clone());
-            for group in page {
-                if group.kind != Some(GroupKind::Share)
-                    && is_visible(self.topic.env.storage.groups(), &group).await?
-                {
-                    // Burrow 1.2 ignores the owner of a partition whose offset it does not know yet.
-                    self.compare_offsets(&group.id).await?;
-                    self.compare_group(&group).await?;
-                }
+        let mut stored_groups = StoredGroups::all(self.topic.env.storage.groups(), PAGE);
+        while let Some(group) = stored_groups.next().await? {
+            if group.kind != Some(GroupKind::Share)
+                && is_visible(self.topic.env.storage.groups(), &group).await?
+            {
+                // Burrow 1.2 ignores the owner of a partition whose offset it does not know yet.
+                self.compare_offsets(&group.id).await?;
+                self.compare_group(&group).await?;
             }
         }
         self.compare_pending().await?;

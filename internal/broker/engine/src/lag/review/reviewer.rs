@@ -22,6 +22,7 @@ use crate::{
     consumers::{
         fetch_positions::{POSITION_BYTES, Skip},
         history::{Basis, Change, GroupKey, LossCause, PairKey, Tracked},
+        stored_groups::StoredGroups,
     },
     groups::GroupSettings,
     metadata::internal_topics::MARK_PREFIX,
@@ -166,7 +167,6 @@ impl<'a> Reviewer<'a> {
 
     async fn review_groups(&mut self, pass: &mut Pass) -> Result<(), StateStoreError> {
         let broker = self.broker;
-        let mut last = None::<Arc<str>>;
         self.bounds = self.bounds_checksum();
         // Another broker may have counted a loss, or stored a fault, before it handed over a partition.
         let _ = broker.env().notebook.synchronize().await;
@@ -179,10 +179,8 @@ impl<'a> Reviewer<'a> {
         pass.has_backlog = !fetches.late.is_empty() || !pass.late_starts.is_empty();
         let mut unlisted: HashSet<_> = fetches.earlier.keys().copied().collect();
         let mut holds = broker.settings().retention_disk_percent.map(|_| DiskHolds::default());
-        loop {
-            let mut page = broker.storage().groups().list_groups(last.as_deref(), GROUP_PAGE).await?;
-            let Some(end) = page.last() else { break };
-            last = Some(end.id.clone());
+        let mut stored_groups = StoredGroups::all(broker.storage().groups(), GROUP_PAGE);
+        while let Some(mut page) = stored_groups.next_page().await? {
             page.retain(|it| !it.id.starts_with(MARK_PREFIX));
             let reading = Vec::from_iter(
                 page.iter().map(|it| group_positions::read(broker, &self.settings, it, &fetches)),

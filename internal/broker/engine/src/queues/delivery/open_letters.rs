@@ -20,7 +20,7 @@ use super::{
     marks::Mark,
     resend::{LetterBound, ResendError},
 };
-use crate::{Topic, services::stored_groups::ShareGroups, topics::read::Isolation};
+use crate::{Topic, consumers::stored_groups::StoredGroups, topics::read::Isolation};
 
 /// The open letters of a queue in some partitions of its dead-letter topic. Its JSON passes between programs.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
@@ -55,10 +55,10 @@ impl OpenLetters {
 /// adds the letters that wait because their topic cannot take them. It returns by the deadline.
 pub async fn count_open_letters(delivery: &Delivery, deadline: Instant) -> BTreeMap<Arc<str>, OpenLetters> {
     let mut groups = delivery.groups_with_letter_topics();
-    let mut stored = ShareGroups::default();
+    let mut stored = StoredGroups::share_groups(delivery.env.storage.groups());
     // The count of a group that this misses is unknown.
-    while let Ok(Ok(Some(group))) = timeout_at(deadline, stored.next(delivery.env.storage.groups())).await {
-        groups.insert(group);
+    while let Ok(Ok(Some(group))) = timeout_at(deadline, stored.next()).await {
+        groups.insert(group.id);
     }
     count_letters_of(delivery, groups, deadline).await
 }
