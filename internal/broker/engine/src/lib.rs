@@ -48,7 +48,7 @@ pub use controller::{
     delete_records,
 };
 pub use diagnostics::{AUDIT, LogLevel, LogLevels, Notices, quoted};
-pub use groups::{OffsetsTopic, REFRESH_INTERVAL};
+pub use groups::OffsetsTopic;
 pub use metadata::{
     DeletionProtected, LiveSettings, LogDir, MQTT_REFUSED_TOPIC, MQTT_STATE_TOPIC, Ownership, PARTITIONS_MAX,
     RouteOwner, Topic, Topics, TrimError, is_internal, topic_bytes,

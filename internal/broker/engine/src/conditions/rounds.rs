@@ -5,10 +5,7 @@ use std::{sync::Arc, time::Duration};
 use ottla_storage::conditions::Conditions;
 
 use super::{Monitor, damage, disk, limits, precautions, queues, undeletes};
-use crate::{diagnostics::metrics::Metrics, topics::losses};
-
-/// The time between two measurements that need the disk or the database.
-const STORAGE_INTERVAL: Duration = Duration::from_secs(60);
+use crate::{diagnostics::metrics::Metrics, services::periodic, topics::losses};
 
 impl Monitor {
     /// Adds the server's own measurements, which must not wait. Only the first call has an effect.
@@ -18,12 +15,12 @@ impl Monitor {
 
     /// Keeps the table current, so that the log gets the start and the end of each case without a reader. It never returns.
     pub async fn keep_conditions(self: Arc<Self>) {
-        let mut storage_at = self.env.clock.monotonic() + STORAGE_INTERVAL;
+        let mut storage_at = self.env.clock.monotonic() + periodic::STORAGE_CHECKS;
         loop {
             self.env.timer.due.notified().await;
             let now = self.env.clock.monotonic();
             if now >= storage_at {
-                storage_at = now + STORAGE_INTERVAL;
+                storage_at = now + periodic::STORAGE_CHECKS;
                 self.measure().await;
             } else {
                 self.measure_in_memory();

@@ -14,8 +14,6 @@ use crate::{
     topics::catalog::prepare_stored_views,
 };
 
-/// How often a broker looks for absent brokers, if nothing else happens.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const ABSENCE_MAX: Duration = Duration::from_secs(3600);
 
 /// One broker's watch over the stored configurations.

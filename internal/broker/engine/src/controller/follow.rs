@@ -9,11 +9,11 @@ use ottla_records::TopicId;
 use ottla_storage::{StateStoreError, TopicRow, TopicState};
 use tokio::time::timeout;
 
-use super::{
-    Controller,
-    configurations::{CHECK_INTERVAL, ConfigurationWatch},
+use super::{Controller, configurations::ConfigurationWatch};
+use crate::{
+    Topic, Topics, metadata::ownership::ShardWatch, services::periodic, settings::TopicSettings,
+    topics::restore_gaps,
 };
-use crate::{Topic, Topics, metadata::ownership::ShardWatch, settings::TopicSettings, topics::restore_gaps};
 
 /// How long a request waits for the topics that other brokers have just created.
 const NEW_TOPICS_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -69,7 +69,7 @@ impl Controller {
                 self.env.failures.failed("reading the changes of other brokers", &error);
             }
             configurations.check(self).await;
-            let _ = timeout(CHECK_INTERVAL, watch.changed()).await;
+            let _ = timeout(periodic::ABSENT_BROKERS, watch.changed()).await;
         }
     }
 

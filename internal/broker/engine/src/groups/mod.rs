@@ -82,7 +82,7 @@ pub use error::GroupError;
 pub use group::GroupOverview;
 pub use handle::Groups;
 pub(crate) use interests::is_visible;
-pub use offsets_topic::{OffsetsTopic, REFRESH_INTERVAL};
+pub use offsets_topic::OffsetsTopic;
 pub use owner::Owner;
 pub use parts::GroupParts;
 pub use patterns::Subscriber;

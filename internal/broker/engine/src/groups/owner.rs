@@ -15,14 +15,10 @@ use super::{
     step::{Event, StepContext},
     table::{Message, Table},
 };
-use crate::{consumers::stored_groups::StoredGroups, metadata::ownership::ShardWatch};
+use crate::{consumers::stored_groups::StoredGroups, metadata::ownership::ShardWatch, services::periodic};
 
 /// How many groups are read at a time.
 const LOAD_PAGE: usize = 1000;
-/// The longest sleep. It limits how late a deadline is noticed if the clock jumps.
-const SLEEP_MAX: Duration = Duration::from_millis(500);
-/// The minimum time between two resolutions of regular expressions after topics have changed.
-const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 /// How many messages are handled before timeouts and events are checked.
 const MESSAGES_AT_ONCE: usize = 64;
 
@@ -123,7 +119,9 @@ impl Owner {
     fn until_next(&self) -> Duration {
         let next =
             [self.scheduler.next_due(), self.resolution_due(), self.sweep_at].into_iter().flatten().min();
-        next.map_or(SLEEP_MAX, |at| at.saturating_sub(self.now()).min(SLEEP_MAX))
+        next.map_or(periodic::GROUP_TIMEOUTS, |at| {
+            at.saturating_sub(self.now()).min(periodic::GROUP_TIMEOUTS)
+        })
     }
 
     fn now(&self) -> Duration {
@@ -154,7 +152,8 @@ impl Owner {
     }
 
     fn resolve_soon(&mut self) {
-        let earliest = self.resolved_at.map(|at| at.saturating_add(RESOLVE_INTERVAL)).unwrap_or_default();
+        let earliest =
+            self.resolved_at.map(|at| at.saturating_add(periodic::PATTERN_RESOLUTION)).unwrap_or_default();
         self.resolve_at = Some(self.now().max(earliest));
     }
 

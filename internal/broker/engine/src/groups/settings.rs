@@ -11,6 +11,7 @@ use ottla_coordinator::{
 
 use crate::{
     metadata::live_settings::OwnSettingsOfGroups,
+    services::periodic,
     settings::{BrokerSettings, QueueSettings},
 };
 
@@ -60,7 +61,7 @@ impl GroupSettings {
         Self {
             classic: Arc::new(classic),
             consumer,
-            expiry_interval: settings.offsets_retention_check_interval,
+            expiry_interval: periodic::offset_expiry(settings),
             subscription_topics,
             embedded,
             broker: Arc::new(settings.clone()),

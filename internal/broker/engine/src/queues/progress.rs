@@ -21,11 +21,10 @@ use serde_json::json;
 use tokio::time::sleep;
 
 use super::table::Queues;
-use crate::{Controller, Topic, groups::share_rows, topics::read::Isolation};
+use crate::{Controller, Topic, groups::share_rows, services::periodic, topics::read::Isolation};
 
-/// How often a broker of a cluster notes its logs, and after how many such rounds it looks for new groups and deleted topics.
-const NOTE_INTERVAL: Duration = Duration::from_secs(1);
-const ROUNDS: usize = 5;
+/// How often the logs are noted between two searches for topics.
+const ROUNDS: u128 = periodic::QUEUE_TOPICS.as_millis() / periodic::QUEUE_LOG_ENDS.as_millis();
 /// The start of a call between brokers for [`LeaderProgress`]. The group's id follows.
 pub(crate) const PROGRESS_CALL: &[u8] = b"queue progress ";
 const CALL_PATIENCE: Duration = Duration::from_secs(1);
@@ -189,7 +188,7 @@ impl Queues {
         loop {
             let topics = self.shared_topics(controller).await.unwrap_or_default();
             for _ in 0..ROUNDS {
-                sleep(NOTE_INTERVAL).await;
+                sleep(periodic::QUEUE_LOG_ENDS).await;
                 if !is_alone {
                     self.note_logs(&topics, &mut noted).await;
                 }

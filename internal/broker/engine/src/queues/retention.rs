@@ -25,9 +25,7 @@ use super::{
     queue::case,
     table::Queues,
 };
-use crate::{Topic, consumers::stored_groups::StoredGroups, groups::share_rows};
-
-const INTERVAL_MIN: Duration = Duration::from_millis(200);
+use crate::{Topic, consumers::stored_groups::StoredGroups, groups::share_rows, services::periodic};
 
 /// The first offset that each partition of a topic must keep.
 type Holds = BTreeMap<TopicId, Vec<Offset>>;
@@ -35,9 +33,10 @@ type Holds = BTreeMap<TopicId, Vec<Offset>>;
 impl Queues {
     /// Reviews the rows as often as retention runs. Never returns.
     pub(crate) async fn follow_retention(&self) {
-        let interval = || self.context.env.settings().retention_check_interval.max(INTERVAL_MIN);
+        let interval = || periodic::reader_retention(&self.context.env.settings());
         // A new backup waits for the first review, to erase the values under tombstones.
-        let mut pause = if self.context.env.backup().is_some() { INTERVAL_MIN } else { interval() };
+        let mut pause =
+            if self.context.env.backup().is_some() { periodic::READER_RETENTION_MIN } else { interval() };
         loop {
             sleep(pause).await;
             if let Err(error) = self.release_finished().await {

@@ -23,14 +23,11 @@ use super::{
     queue::Queue,
 };
 use crate::{
-    Catalog, Env, Topic, groups::share_rows::new_version, records::RecordReader,
+    Catalog, Env, Topic, groups::share_rows::new_version, records::RecordReader, services::periodic,
     topics::waiting_records::WaitingRecords,
 };
 
-/// How often locks and waits are checked while there are queues.
-const TICK: Duration = Duration::from_millis(50);
-/// Unused pages take little space, so one search a minute is enough.
-const SWEEP_TICKS: u32 = 1200;
+const SWEEP_TICKS: u128 = periodic::QUEUE_PAGE_SWEEP.as_millis() / periodic::QUEUE_LOCKS.as_millis();
 
 pub struct Queues {
     pub(super) context: Arc<QueueContext>,
@@ -178,7 +175,7 @@ impl Queues {
             if self.table.lock().is_empty() {
                 self.opened.notified().await;
             }
-            sleep(TICK).await;
+            sleep(periodic::QUEUE_LOCKS).await;
             for group in self.all().chunk_by(|one, next| one.key.group == next.key.group) {
                 Queue::judge_together(group);
                 group.iter().for_each(|queue| queue.tick());

@@ -21,12 +21,11 @@ use crate::{
         fetch_positions::{Fetched, Fetcher, UnsentReads},
         review_state::COUNT_PATIENCE,
     },
+    services::periodic,
 };
 
 pub(crate) const READS_CALL: &[u8] = b"reads ";
 pub(crate) const LOSSES_CALL: &[u8] = b"losses ";
-/// How long reads are gathered for one call. Reviews are at least ten times rarer.
-const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The lengths of the entries.
 const READ_BYTES: usize = 33;
@@ -54,7 +53,7 @@ pub(crate) fn note(
 /// Sends the noted reads to their leaders. The next fetch replaces a lost call.
 pub(crate) async fn keep_sending(env: &Env) -> Infallible {
     loop {
-        sleep(INTERVAL).await;
+        sleep(periodic::FOLLOWER_READS).await;
         let (unsent, mut calls) =
             (mem::take(&mut *env.fetch_positions.unsent.lock()), Calls::new(env, READS_CALL));
         for ((log, fetcher), UnsentReads { offered_end, first, last }) in unsent {
@@ -71,7 +70,7 @@ pub(crate) async fn keep_sending(env: &Env) -> Infallible {
                 body.put_i64(reached.0);
             }
         }
-        calls.send(INTERVAL).await;
+        calls.send(periodic::FOLLOWER_READS).await;
     }
 }
 

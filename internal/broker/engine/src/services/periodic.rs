@@ -1,1 +1,93 @@
-//! The periodic work of a broker.
+//! All periodic work of a broker, with its intervals. Each loop takes its interval from here. The pause after a failure, and the polls
+//! of a single request, stay with their code.
+//!
+//! The work is listed by the task that runs it. Each item names its file.
+//!
+//! Other crates have periodic work too. Their paths are relative to `internal/`, unless they begin with `crates/`.
+//!
+//! | work | where it starts |
+//! |---|---|
+//! | flushes, retention, compaction, scrubbing and the backup of one broker | `storage/local/` and `storage/bucket/`; see `docs/internals/storage.md` |
+//! | leases, balancing, merging, retention and scrubbing of a cluster | `membership/` and `upkeep/` in `storage/cluster/src/` |
+//! | the sessions, wills and index of MQTT | `frontends/mqtt/src/run.rs` |
+//! | alerts, and the samples of the console | `broker/monitor/` |
+//! | reloading certificates, and the keys for tokens | `crates/server/` starts both |
+
+use std::time::Duration;
+
+use crate::settings::BrokerSettings;
+
+// The task of `groups::Owner::run`.
+
+/// Ends the sessions and rebalances that are due, if no deadline wakes the task earlier. It limits how late a deadline is noticed if
+/// the clock jumps. `groups/owner.rs`
+pub(crate) const GROUP_TIMEOUTS: Duration = Duration::from_millis(500);
+/// Resolves the regular expressions of subscriptions after topics have changed, at most this often. `groups/owner.rs`
+pub(crate) const PATTERN_RESOLUTION: Duration = Duration::from_secs(1);
+
+/// Deletes expired offsets, and the groups that have nothing left. `groups/expiry.rs`
+pub(crate) fn offset_expiry(settings: &BrokerSettings) -> Duration {
+    settings.offsets_retention_check_interval
+}
+
+// The task of `ConditionChecks::keep_conditions` and `lag::review::watch_groups`. The owner of the groups wakes it through `timer.rs`.
+
+/// Runs the checks that need only memory. `conditions/rounds.rs`
+pub(crate) const CONDITION_CHECKS: Duration = Duration::from_secs(10);
+/// Also runs the checks that need the disk or the database. `conditions/rounds.rs`
+pub(crate) const STORAGE_CHECKS: Duration = Duration::from_secs(60);
+/// Tells leaders about the reads at this follower. Reviews are at least ten times rarer. `records/follower_reads.rs`
+pub(crate) const FOLLOWER_READS: Duration = Duration::from_secs(1);
+/// Reviews the groups while no record arrives, goes or waits. Only a commit can change anything then. `lag/review/reviewer.rs`
+pub(crate) const IDLE_CONSUMER_REVIEW: Duration = Duration::from_secs(60);
+
+/// Reviews the groups otherwise. The argument is `alert.group.stuck.ms`. Many groups make the reviews rarer. `lag/review/reviewer.rs`
+pub(crate) fn consumer_review(stuck_after_ms: i64) -> Duration {
+    Duration::from_millis(stuck_after_ms as u64 / 4).min(CONDITION_CHECKS)
+}
+
+// The task of `Transactions::keep_transactions`, on the first network thread.
+
+/// Ends overdue transactions, and writes missing markers. `transactions/upkeep.rs`
+pub(crate) const TRANSACTION_TIMEOUTS: Duration = Duration::from_millis(500);
+
+/// Deletes expired transactional ids. `transactions/upkeep.rs`
+pub(crate) fn transactional_id_expiry(settings: &BrokerSettings) -> Duration {
+    settings.transactional_id_check_interval
+}
+
+// The task of `Broker::follow_cluster`, on the first network thread.
+
+/// Searches the stored configurations for absent brokers, if no change in the cluster comes first. `controller/follow.rs`
+pub(crate) const ABSENT_BROKERS: Duration = Duration::from_secs(60);
+
+// The task of `BrokerHandle::keep_queues`, on the first network thread.
+
+/// Ends the locks and waits of jobs that are due, while any queue is open. `queues/table.rs`
+pub(crate) const QUEUE_LOCKS: Duration = Duration::from_millis(50);
+/// Deletes the unused pages of queues, which take little space. Only the time with open queues counts. `queues/table.rs`
+pub(crate) const QUEUE_PAGE_SWEEP: Duration = Duration::from_secs(60);
+/// In a cluster, notes the ends of the logs in the rows of queues. `queues/progress.rs`
+pub(crate) const QUEUE_LOG_ENDS: Duration = Duration::from_secs(1);
+/// Finds new queues, and deletes the rows of deleted topics. A single broker also waits for a change of topics. `queues/progress.rs`
+pub(crate) const QUEUE_TOPICS: Duration = Duration::from_secs(5);
+/// Appends the scheduled records and dead letters that are due. While any wait, it runs at least this often, because the clock may be
+/// set. `queues/delivery/append.rs`
+pub(crate) const DELIVERY: Duration = Duration::from_secs(1);
+/// In a cluster, finds such records of other brokers, if a topic has a schedule or takes dead letters. `queues/delivery/append.rs`
+pub(crate) const DELIVERY_POLL: Duration = Duration::from_millis(200);
+/// The same if no topic does.
+pub(crate) const IDLE_DELIVERY_POLL: Duration = Duration::from_secs(5);
+/// The shortest interval of [`reader_retention`].
+pub(crate) const READER_RETENTION_MIN: Duration = Duration::from_millis(200);
+
+/// Lets retention have the records that queues and awaited groups have finished. `queues/retention.rs`
+pub(crate) fn reader_retention(settings: &BrokerSettings) -> Duration {
+    settings.retention_check_interval.max(READER_RETENTION_MIN)
+}
+
+// A task that the request of a reader starts.
+
+/// Updates `__consumer_offsets`, at most this often. That topic wakes no reader, so a reader must ask again after this time.
+/// `groups/offsets_topic/mod.rs`
+pub const OFFSETS_TOPIC_SCAN: Duration = Duration::from_millis(500);

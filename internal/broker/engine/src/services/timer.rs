@@ -1,12 +1,11 @@
-//! Tells the [monitor](crate::conditions) when to measure, without waking an idle broker more often.
+//! Tells the [condition checks](crate::conditions) and the review when to run, without waking an idle broker more often.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-/// The time between two measurements that need only memory.
-const INTERVAL: Duration = Duration::from_secs(10);
+use crate::services::periodic;
 
 #[derive(Debug, Default)]
 pub(crate) struct MeasurementTimer {
@@ -21,7 +20,7 @@ impl MeasurementTimer {
     pub(crate) fn tick(&self, now: Duration) {
         let mut next_at = self.next_at.lock();
         if now >= *next_at {
-            *next_at = now + INTERVAL;
+            *next_at = now + periodic::CONDITION_CHECKS;
             self.due.notify_one();
             self.review_due.notify_one();
         }

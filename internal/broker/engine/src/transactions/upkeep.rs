@@ -7,9 +7,8 @@ use ottla_coordinator::transaction::{Record, Transaction};
 use tokio::time::sleep;
 
 use super::{TransactionError, Transactions, now, rows::Pages};
+use crate::services::periodic;
 
-/// How late a time-out may be noticed.
-const TICK: Duration = Duration::from_millis(500);
 /// How long an idle id stays in memory.
 const IDLE: Duration = Duration::from_secs(120);
 /// How many overdue transactions end at a time.
@@ -22,12 +21,12 @@ impl Transactions {
         let ending = async {
             loop {
                 self.end_overdue_transactions().await;
-                sleep(TICK).await;
+                sleep(periodic::TRANSACTION_TIMEOUTS).await;
             }
         };
         let expiring = async {
             loop {
-                sleep(self.env.settings().transactional_id_check_interval).await;
+                sleep(periodic::transactional_id_expiry(&self.env.settings())).await;
                 let task = "deleting expired transactional ids";
                 match self.expire_transactional_ids().await {
                     Ok(()) => self.env.failures.task_succeeded(task),

@@ -25,10 +25,8 @@ use tokio::time::{Instant, timeout};
 
 use self::extent::Extent;
 pub(crate) use self::log::OffsetsLog;
-use crate::{Catalog, Controller, Env};
+use crate::{Catalog, Controller, Env, services::periodic};
 
-/// The shortest pause between two scans. `__consumer_offsets` wakes no reader, so a reader must ask again after this time.
-pub const REFRESH_INTERVAL: Duration = Duration::from_millis(500);
 /// A pause is this many times as long as the scan before it, which limits the load on the store.
 const PAUSE_FACTOR: u32 = 4;
 const PAUSE_MAX: Duration = Duration::from_secs(30);
@@ -103,7 +101,7 @@ impl OffsetsTopic {
             tokio::spawn(async move {
                 let begun = Instant::now();
                 topic.scan(epoch).await;
-                let pause = (begun.elapsed() * PAUSE_FACTOR).clamp(REFRESH_INTERVAL, PAUSE_MAX);
+                let pause = (begun.elapsed() * PAUSE_FACTOR).clamp(periodic::OFFSETS_TOPIC_SCAN, PAUSE_MAX);
                 *next = Some((epoch, Instant::now() + pause));
             });
         }

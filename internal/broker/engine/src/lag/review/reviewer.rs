@@ -26,16 +26,13 @@ use crate::{
     },
     groups::GroupSettings,
     metadata::internal_topics::MARK_PREFIX,
+    services::periodic,
     settings::Value,
     topics::losses::{self, Count},
 };
 
 const PATIENCE_SETTING: &str = "alert.group.stuck.ms";
 const PATIENCE_MS: i64 = 300_000;
-/// The monitor's timer wakes the reviewer this often.
-const TICK: Duration = Duration::from_secs(10);
-/// While no record arrives, goes or waits, only a commit can change anything.
-const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// Each group and each of its partitions makes the time between two reviews this much longer. So reviews take about 1 % of a core.
 const TIME_PER_GROUP: Duration = Duration::from_millis(10);
 const TIME_PER_PLACE: Duration = Duration::from_micros(500);
@@ -114,9 +111,11 @@ impl<'a> Reviewer<'a> {
         }
     }
 
-    /// How long the reviewer may wait for the monitor's timer.
+    /// How long the reviewer may wait for the timer of the condition checks.
     pub(super) fn pause_max(&self) -> Duration {
-        let usual = Some(self.interval()).filter(|it| *it < TICK).unwrap_or(IDLE_INTERVAL);
+        let usual = Some(self.interval())
+            .filter(|it| *it < periodic::CONDITION_CHECKS)
+            .unwrap_or(periodic::IDLE_CONSUMER_REVIEW);
         self.time_until_holds().map_or(usual, |it| it.min(usual))
     }
 
@@ -137,7 +136,7 @@ impl<'a> Reviewer<'a> {
         self.rested_at = began + pass.cost;
         // The timer is not exact, and must not miss a turn.
         let earliest = began + pass.cost.max(self.interval() / 2);
-        let idle = Duration::from_millis(self.patience_ms as u64).min(IDLE_INTERVAL);
+        let idle = Duration::from_millis(self.patience_ms as u64).min(periodic::IDLE_CONSUMER_REVIEW);
         let is_idle = result.is_ok() && !pass.has_backlog;
         self.next = (earliest, if is_idle { earliest.max(began + idle) } else { earliest });
         match &result {
@@ -162,7 +161,7 @@ impl<'a> Reviewer<'a> {
     }
 
     fn interval(&self) -> Duration {
-        Duration::from_millis(self.patience_ms as u64 / 4).min(TICK)
+        periodic::consumer_review(self.patience_ms)
     }
 
     async fn review_groups(&mut self, pass: &mut Pass) -> Result<(), StateStoreError> {

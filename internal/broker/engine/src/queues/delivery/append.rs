@@ -17,16 +17,12 @@ use crate::{
     Topic, TopicRequest,
     metadata::route_sources::{JobTopic, Outgoing, is_retry},
     records::BatchAppender,
+    services::periodic,
     settings::DEAD_LETTERS_ENABLE,
 };
 
 /// About the most bytes of all routes that are appended together, and then deleted in one commit.
 const ROUND_BYTES: usize = 2 * copies::STEP_BYTES;
-/// How often a broker of a cluster looks for the records of others: if topics have queue settings, and otherwise.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-const IDLE_INTERVAL: Duration = Duration::from_secs(5);
-/// The longest sleep while records wait, because the clock may be set. It is also the wait after a failure.
-const SLEEP_MAX: Duration = Duration::from_secs(1);
 const STOP_PATIENCE: Duration = Duration::from_secs(2);
 const FORWARDING: &str = "forwarding dead letters or scheduled records";
 
@@ -63,7 +59,7 @@ impl Delivery {
                 if self.env.ownership.is_in_touch() {
                     self.env.failures.failed(FORWARDING, &error);
                 }
-                Some(SLEEP_MAX)
+                Some(periodic::DELIVERY)
             });
             if wait == Some(Duration::ZERO) {
                 continue;
@@ -72,7 +68,11 @@ impl Delivery {
             let poll = (!self.env.ownership.owns_all_shards()).then(|| {
                 let has_settings =
                     |it: &Arc<Topic>| it.settings.takes_dead_letters || it.settings.schedule_target.is_some();
-                if self.catalog.topics().all().any(has_settings) { POLL_INTERVAL } else { IDLE_INTERVAL }
+                if self.catalog.topics().all().any(has_settings) {
+                    periodic::DELIVERY_POLL
+                } else {
+                    periodic::IDLE_DELIVERY_POLL
+                }
             });
             let wait = wait.into_iter().chain(poll).min();
             tokio::select! {
@@ -80,7 +80,7 @@ impl Delivery {
                 () = self.waiting.changed.notified() => {}
                 () = sleep(wait.unwrap_or_default()), if wait.is_some() => {}
                 // Thousands of topics may be created one after the other.
-                _ = topics.changed(), if !is_idle || poll.is_some() => sleep(POLL_INTERVAL / 4).await,
+                _ = topics.changed(), if !is_idle || poll.is_some() => sleep(periodic::DELIVERY_POLL / 4).await,
             }
         }
     }
@@ -104,7 +104,7 @@ impl Delivery {
         let busy = BTreeSet::from_iter(
             routes.iter().filter_map(|it| Some(Outgoing::of(&it.route)?.origin.to_row())),
         );
-        let mut wait = SLEEP_MAX;
+        let mut wait = periodic::DELIVERY;
         let mut due = Vec::new();
         let mut outdated = Vec::new();
         for summary in &routes {
@@ -159,7 +159,7 @@ impl Delivery {
             (Destination::Cancelled, _) => return Ok(NextStep::Delete),
             (_, Some(topic)) => return Ok(NextStep::Move(topic)),
             (Destination::Unpartitioned { .. } | Destination::WindowPages { .. }, None) => {
-                return Ok(NextStep::Wait(SLEEP_MAX));
+                return Ok(NextStep::Wait(periodic::DELIVERY));
             }
             (
                 Destination::DeadLetters { topic, partition } | Destination::Scheduled { topic, partition },
@@ -182,9 +182,11 @@ impl Delivery {
             }
             Err(Obstacle::Missing) if jobs.is_some() => {
                 if !self.env.ownership.coordinates(&route.source) {
-                    return Ok(NextStep::Wait(POLL_INTERVAL));
+                    return Ok(NextStep::Wait(periodic::DELIVERY_POLL));
                 }
-                let Ok(_turn) = self.appending.acquire().await else { return Ok(NextStep::Wait(SLEEP_MAX)) };
+                let Ok(_turn) = self.appending.acquire().await else {
+                    return Ok(NextStep::Wait(periodic::DELIVERY));
+                };
                 // The deletion of the queue may have cancelled the letters.
                 if !self
                     .env
@@ -205,7 +207,7 @@ impl Delivery {
                 self.controller.create(request).await?;
                 Ok(NextStep::Wait(Duration::ZERO))
             }
-            _ => Ok(NextStep::Wait(SLEEP_MAX)),
+            _ => Ok(NextStep::Wait(periodic::DELIVERY)),
         }
     }
 
@@ -225,12 +227,14 @@ impl Delivery {
         } else if route.topic().is_some_and(|it| self.env.ownership.coordinates(it)) {
             self.controller.catch_up().await?;
             if find().is_none() {
-                let Ok(_turn) = self.appending.acquire().await else { return Ok(NextStep::Wait(SLEEP_MAX)) };
+                let Ok(_turn) = self.appending.acquire().await else {
+                    return Ok(NextStep::Wait(periodic::DELIVERY));
+                };
                 self.give_back(route, None).await?;
             }
-            return Ok(NextStep::Wait(POLL_INTERVAL));
+            return Ok(NextStep::Wait(periodic::DELIVERY_POLL));
         }
-        Ok(NextStep::Wait(SLEEP_MAX))
+        Ok(NextStep::Wait(periodic::DELIVERY))
     }
 
     /// Appends one batch for each of the last routes, and removes these routes from `due`. Returns whether any route got further.
