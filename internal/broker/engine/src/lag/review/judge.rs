@@ -15,7 +15,8 @@ use super::{
     cases::{Excuse, Judged},
     group_positions::{Members, Place, Stand},
     observe::Observed,
-    reviewer::{Pass, Reviewer, TRACKED_BYTES, cause_of_deletion},
+    pass::{Facts, Results},
+    reviewer::{Reviewer, TRACKED_BYTES, cause_of_deletion},
 };
 use crate::{
     Topic,
@@ -37,13 +38,14 @@ impl Reviewer<'_> {
         group: &GroupListing,
         places: &[Place],
         is_spared: bool,
-        pass: &mut Pass,
+        facts: &Facts,
+        results: &mut Results,
     ) -> Result<(), StateStoreError> {
         let mut judged = Vec::new();
         for places in places.chunk_by(|one, other| one.topic.id == other.topic.id) {
-            judged.extend(self.judge_in_topic(group, places, is_spared, pass).await?);
+            judged.extend(self.judge_in_topic(group, places, is_spared, facts, results).await?);
         }
-        pass.cases.add(&group.id, &judged);
+        results.cases.add(&group.id, &judged);
         Ok(())
     }
 
@@ -52,17 +54,18 @@ impl Reviewer<'_> {
         group: &GroupListing,
         places: &[Place],
         is_spared: bool,
-        pass: &mut Pass,
+        facts: &Facts,
+        results: &mut Results,
     ) -> Result<Option<Judged>, StateStoreError> {
         let env = self.broker.env();
         let topic = &places[0].topic;
-        let now = pass.now;
+        let now = facts.now;
         let habit_key = PairKey::of_topic(&group.id, topic.id);
         let limits = self.limits(group, topic, is_spared);
         let mut observed = Vec::new();
         let mut pause_ms = None;
         for place in places {
-            if let Some((it, pause)) = self.observe(group, place, &limits, pass).await {
+            if let Some((it, pause)) = self.observe(group, place, &limits, facts, results).await {
                 observed.push(it);
                 pause_ms = pause_ms.max(pause);
             }
@@ -70,7 +73,7 @@ impl Reviewer<'_> {
         let habit = self.follow_habit(habit_key, group, pause_ms, &observed, now);
         let tolerance_ms = Habit::tolerance_ms(habit, self.patience_ms);
         let old_work = observed.iter().filter_map(|it| it.tracked.wait.old_work(now)).min();
-        let is_excused = self.is_held_back(group, pass);
+        let is_excused = self.is_held_back(group, facts);
         let is_suspect =
             |it: &Observed<'_>| it.look.lag() > 0 || it.tracked.wait.verdict() != Verdict::Healthy;
         let has_waited =
@@ -92,16 +95,16 @@ impl Reviewer<'_> {
             }
             tracked.wait.judge(*look, tolerance_ms);
         }
-        let risk = observed.iter().filter_map(|it| self.risk(it, limits, habit, pass)).min();
-        self.record_losses(group, topic, &observed, pass);
-        self.keep_history(&observed, pass);
+        let risk = observed.iter().filter_map(|it| self.risk(it, limits, habit, facts)).min();
+        self.record_losses(group, topic, &observed, facts);
+        self.keep_history(&observed, results);
 
         let worst = observed.iter().max_by_key(|it| (it.tracked.wait.verdict(), it.tracked.wait.age_ms(now)));
         let Some(Observed { key, tracked, .. }) = worst.filter(|_| !is_excused) else { return Ok(None) };
         let verdict = tracked.wait.verdict();
         let waited_ms = tracked.wait.age_ms(now);
         if verdict != Verdict::Healthy {
-            pass.faults.insert(*key, *tracked);
+            results.faults.insert(*key, *tracked);
         }
         let has_lost = env.notebook.pages().has_lost(&group.id, topic.id, env.clock.wall().0);
         Ok(Some(Judged {
@@ -155,10 +158,10 @@ impl Reviewer<'_> {
     }
 
     /// Whether the broker itself keeps jobs from a queue. That has a condition of its own.
-    fn is_held_back(&self, group: &GroupListing, pass: &Pass) -> bool {
+    fn is_held_back(&self, group: &GroupListing, facts: &Facts) -> bool {
         group.kind == Some(GroupKind::Share)
             && (self.broker.live_settings().queue_settings(&group.id).is_paused
-                || pass.stalled.contains_key(&group.id))
+                || facts.stalled.contains_key(&group.id))
     }
 
     fn limits(&self, group: &GroupListing, topic: &Topic, is_spared: bool) -> Limits {
@@ -181,7 +184,7 @@ impl Reviewer<'_> {
         }
     }
 
-    fn risk(&self, it: &Observed<'_>, limits: Limits, habit: Option<Habit>, pass: &Pass) -> Option<Risk> {
+    fn risk(&self, it: &Observed<'_>, limits: Limits, habit: Option<Habit>, facts: &Facts) -> Option<Risk> {
         let Observed { place, bounds, tracked, look, .. } = it;
         if look.lag() == 0 {
             return None;
@@ -194,7 +197,7 @@ impl Reviewer<'_> {
             least_age_ms: tracked.least_age_ms,
             bytes: (u128::from(size) * look.lag() as u128 / u128::from(offsets)) as u64,
         };
-        let disk_bytes = limits.disk_bytes.filter(|_| pass.crowding.contains(&place.topic.id)).map(|_| size);
+        let disk_bytes = limits.disk_bytes.filter(|_| facts.crowding.contains(&place.topic.id)).map(|_| size);
         Limits { disk_bytes, ..limits }.risk(&tracked.wait, *look, backlog, habit, self.patience_ms)
     }
 
@@ -242,11 +245,11 @@ impl Reviewer<'_> {
         }
     }
 
-    fn record_losses(&self, group: &GroupListing, topic: &Topic, observed: &[Observed<'_>], pass: &Pass) {
+    fn record_losses(&self, group: &GroupListing, topic: &Topic, observed: &[Observed<'_>], facts: &Facts) {
         let mut by_cause = BTreeMap::<LossCause, u64>::new();
         for it in observed.iter().filter(|it| it.lost > 0) {
             let log = it.place.log();
-            if let Some(cause) = cause_of_deletion(&**log, pass.deleted[&log.id()].1) {
+            if let Some(cause) = cause_of_deletion(&**log, facts.deleted[&log.id()].1) {
                 *by_cause.entry(cause).or_default() += it.lost;
             }
         }
@@ -270,7 +273,7 @@ impl Reviewer<'_> {
         }
     }
 
-    fn keep_history(&mut self, observed: &[Observed<'_>], pass: &mut Pass) {
+    fn keep_history(&mut self, observed: &[Observed<'_>], results: &mut Results) {
         let len_max = self.broker.env().reviews.bytes_max / 4 * 3 / TRACKED_BYTES;
         for Observed { place, key, bounds, tracked, look, .. } in observed {
             let is_done = (0..).contains(&look.work) && look.work >= bounds.high_watermark.0;
@@ -278,12 +281,12 @@ impl Reviewer<'_> {
             if (is_done || is_idle_queue) && tracked.wait.verdict() == Verdict::Healthy {
                 continue;
             }
-            pass.has_backlog |= look.lag() > 0;
+            results.has_backlog |= look.lag() > 0;
             if self.tracked.len() < len_max || self.tracked.contains_key(key) {
                 self.tracked.insert(*key, *tracked);
-                pass.seen.insert(*key);
+                results.seen.insert(*key);
             } else {
-                pass.cases.is_incomplete |= look.lag() > 0;
+                results.cases.is_incomplete |= look.lag() > 0;
             }
         }
     }

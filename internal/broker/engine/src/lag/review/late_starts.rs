@@ -7,10 +7,7 @@ use std::time::Duration;
 
 use ottla_storage::{GroupListing, StateStoreError, gaps::records_in};
 
-use super::{
-    group_positions::Members,
-    reviewer::{Pass, Reviewer},
-};
+use super::{group_positions::Members, pass::Facts, reviewer::Reviewer};
 use crate::{
     Topics,
     consumers::history::LossCause,
@@ -25,9 +22,9 @@ impl Reviewer<'_> {
     pub(super) async fn excuse_late_members(
         &self,
         group: &GroupListing,
-        pass: &Pass,
+        facts: &Facts,
     ) -> Result<(), StateStoreError> {
-        if !pass.late_starts.is_empty()
+        if !facts.late_starts.is_empty()
             && let Some(members) = Members::load(self.broker, &self.settings, group).await?
         {
             let topics = self.broker.topics();
@@ -35,8 +32,8 @@ impl Reviewer<'_> {
                 .all()
                 .filter(|it| members.subscription.may_have(&it.name))
                 .flat_map(|it| &it.partitions);
-            for log in logs.map(|it| it.id()).filter(|it| pass.late_starts.contains_key(it)) {
-                for skip in pass.late_starts[&log].iter().filter(|it| members.fetchers.contains(&it.fetcher))
+            for log in logs.map(|it| it.id()).filter(|it| facts.late_starts.contains_key(it)) {
+                for skip in facts.late_starts[&log].iter().filter(|it| members.fetchers.contains(&it.fetcher))
                 {
                     self.broker.env().fetch_positions.take_late_start(log, skip.fetcher);
                 }
@@ -46,13 +43,13 @@ impl Reviewer<'_> {
     }
 
     /// Call it after all groups have excused their members.
-    pub(super) fn record_late_starts(&self, topics: &Topics, pass: &Pass) {
+    pub(super) fn record_late_starts(&self, topics: &Topics, facts: &Facts) {
         let env = self.broker.env();
         let now = self.broker.clock().monotonic();
-        for topic in topics.all().filter(|_| !pass.late_starts.is_empty()) {
+        for topic in topics.all().filter(|_| !facts.late_starts.is_empty()) {
             let mut count = Count::default();
             for log in &topic.partitions {
-                let skips = pass.late_starts.get(&log.id()).into_iter().flatten();
+                let skips = facts.late_starts.get(&log.id()).into_iter().flatten();
                 let due = skips.filter(|it| now >= it.at + RETURN_TIME);
                 let furthest =
                     due.filter_map(|it| env.fetch_positions.take_late_start(log.id(), it.fetcher)).max();

@@ -3,6 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `reviewer` | one pass over all groups |
+//! | `pass` | the facts that it reads, and its results |
 //! | `group_positions` | where a group stands in the partitions that this broker leads |
 //! | `observe` | looks at a group in one partition, and counts what it has lost there |
 //! | `judge` | applies the rules to a group in one topic, and records its losses |
@@ -21,6 +22,7 @@ mod holds;
 mod judge;
 mod late_starts;
 mod observe;
+mod pass;
 mod reviewer;
 
 use std::{

@@ -9,7 +9,8 @@ use tokio::time::timeout;
 
 use super::{
     group_positions::{Members, Place, Stand},
-    reviewer::{Pass, Reviewer},
+    pass::{Facts, Results},
+    reviewer::Reviewer,
 };
 use crate::{
     consumers::history::{Basis, PairKey, Tracked},
@@ -43,10 +44,11 @@ impl Reviewer<'_> {
         group: &GroupListing,
         place: &'p Place,
         limits: &Limits,
-        pass: &mut Pass,
+        facts: &Facts,
+        results: &mut Results,
     ) -> Option<(Observed<'p>, Option<i64>)> {
         let log = place.log();
-        let now = pass.now;
+        let now = facts.now;
         let key = PairKey::of_log(&group.id, log.id());
         let bounds = log.bounds();
         let known = self
@@ -59,21 +61,21 @@ impl Reviewer<'_> {
         let (work, offset, idle_ms) = match place.stand {
             Stand::Committed { offset, at } => (offset.0, offset.0, self.broker.clock().wall().0 - at.0),
             Stand::Fetched(_) if known?.wait.verdict() == Verdict::Healthy => {
-                self.await_member(key, &known?, pass);
+                self.await_member(key, &known?, now, results);
                 return None;
             }
             Stand::Fetching(offset) | Stand::Fetched(offset) => (offset.0, offset.0, 0),
             Stand::Uncommitted { since } => match known.filter(|it| it.wait.work() == -1) {
                 Some(known) => (-1, known.empty_until, 0),
-                None => (-1, search(pass, first_after(log, since)).await??.0, 0),
+                None => (-1, search(results, first_after(log, since)).await??.0, 0),
             },
             Stand::Queue { start, work, .. } => (work, start.0, 0),
         };
         let unmoved = known.filter(|it| it.wait.work() == work && it.empty_until >= offset);
         let (mut empty_until, mut timestamp) =
             unmoved.map_or((offset, None), |it| (it.empty_until, it.timestamp));
-        let lost = lost_records(place, empty_until, timestamp.is_some(), pass);
-        if let Some(ends) = &mut pass.read_ends {
+        let lost = lost_records(place, empty_until, timestamp.is_some(), facts, results);
+        if let Some(ends) = &mut results.read_ends {
             let read_end = if matches!(place.stand, Stand::Uncommitted { .. }) {
                 Offset::ZERO
             } else {
@@ -87,14 +89,14 @@ impl Reviewer<'_> {
             Stand::Uncommitted { .. } => Basis::Nothing,
             Stand::Fetching(_) | Stand::Fetched(_) => Basis::Fetch,
         };
-        pass.exposed.extend((basis == Basis::Nothing).then(|| log.id()));
-        pass.logs_of_members.extend((basis == Basis::Fetch).then(|| log.id()));
+        results.exposed.extend((basis == Basis::Nothing).then(|| log.id()));
+        results.logs_of_members.extend((basis == Basis::Fetch).then(|| log.id()));
         if bounds.high_watermark.0 < 0 || (known.is_none() && offset >= bounds.high_watermark.0 && work >= 0)
         {
             return None;
         }
         // The deleted records count in the next review if this one has begun before their deletion.
-        let counted = pass.deleted.get(&log.id()).map_or(0, |(_, start)| start.0);
+        let counted = facts.deleted.get(&log.id()).map_or(0, |(_, start)| start.0);
         if empty_until < counted {
             empty_until = counted;
             timestamp = None;
@@ -126,7 +128,7 @@ impl Reviewer<'_> {
             && (bounds.log_start.0..end).contains(&empty_until)
             && (unmoved.is_some() || is_old || idle_ms >= IDLE_MS_MIN)
         {
-            let found = search(pass, first_unread(log, Offset(empty_until)..bounds.last_stable)).await;
+            let found = search(results, first_unread(log, Offset(empty_until)..bounds.last_stable)).await;
             // The search passes over records that are deleted meanwhile, and the next review must count those.
             match found.filter(|_| log.bounds().log_start.0 <= empty_until) {
                 Some(Unread::At(first, time)) => (empty_until, timestamp) = (first.0, Some(time.0)),
@@ -144,13 +146,13 @@ impl Reviewer<'_> {
     }
 
     /// Keeps the history of a member that has left before it was stuck.
-    pub(super) fn await_member(&self, key: PairKey, known: &Tracked, pass: &mut Pass) {
+    pub(super) fn await_member(&self, key: PairKey, known: &Tracked, now: i64, results: &mut Results) {
         if known.basis == Basis::Fetch
             && known.wait.verdict() == Verdict::Healthy
-            && known.wait.still_ms(pass.now) < ABSENCES_MAX.saturating_mul(self.patience_ms)
+            && known.wait.still_ms(now) < ABSENCES_MAX.saturating_mul(self.patience_ms)
         {
-            pass.seen.insert(key);
-            pass.logs_of_members.insert(key.log());
+            results.seen.insert(key);
+            results.logs_of_members.insert(key.log());
         }
     }
 
@@ -188,31 +190,37 @@ impl Reviewer<'_> {
 }
 
 /// Runs a search in a log, unless the review has made too many. `None` leaves it to the next review.
-async fn search<T>(pass: &mut Pass, search: impl Future<Output = T>) -> Option<T> {
-    if pass.reads >= READS_MAX {
+async fn search<T>(results: &mut Results, search: impl Future<Output = T>) -> Option<T> {
+    if results.reads >= READS_MAX {
         return None;
     }
     let found = timeout(READ_PATIENCE, search).await.ok();
     // One slow log must not delay the other groups again and again.
-    pass.reads += if found.is_some() { 1 } else { READS_MAX / 4 };
+    results.reads += if found.is_some() { 1 } else { READS_MAX / 4 };
     found
 }
 
 /// How many records a group has lost since the last review. It had nothing to read before `first`. A queue counts its losses itself.
-fn lost_records(place: &Place, first: i64, is_first_readable: bool, pass: &mut Pass) -> u64 {
+fn lost_records(
+    place: &Place,
+    first: i64,
+    is_first_readable: bool,
+    facts: &Facts,
+    results: &mut Results,
+) -> u64 {
     let log = place.log();
-    let Some((counted, start)) = pass.deleted.get(&log.id()).copied() else { return 0 };
+    let Some((counted, start)) = facts.deleted.get(&log.id()).copied() else { return 0 };
     let offset = match place.stand {
         Stand::Committed { offset, .. } | Stand::Fetching(offset) | Stand::Fetched(offset) => offset.0,
         Stand::Uncommitted { .. } => first,
         Stand::Queue { .. } => return 0,
     };
     if offset < start.0 {
-        pass.overtaken.insert(log.id());
+        results.overtaken.insert(log.id());
     }
     // Consumers of transactions stop before the last marker. Older releases have deleted such markers without a note.
     let notes = deletion_notes(&**log);
-    let may_have_markers = notes.has_markers() || (pass.is_first_count && notes.cause_of(start).is_none());
+    let may_have_markers = notes.has_markers() || (facts.is_first_count && notes.cause_of(start).is_none());
     let gaps = gaps_of(&**log);
     let may_be_marker = gaps.records(first..start.0) == 1 && !is_first_readable && may_have_markers;
     if may_be_marker { 0 } else { gaps.records(first.max(counted.0)..start.0).unsigned_abs() }

@@ -1,9 +1,9 @@
 //! One pass over all groups, and the history between two passes.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
+    collections::{HashMap, HashSet},
     mem,
-    sync::{Arc, atomic::Ordering},
+    sync::atomic::Ordering,
     time::Duration,
 };
 
@@ -16,11 +16,12 @@ use super::{
     cases::Cases,
     group_positions::{self, Fetches},
     holds::DiskHolds,
+    pass::{Facts, Results},
 };
 use crate::{
     Broker, Topic, Topics,
     consumers::{
-        fetch_positions::{POSITION_BYTES, Skip},
+        fetch_positions::POSITION_BYTES,
         history::{Basis, Change, GroupKey, LossCause, PairKey, Tracked},
         stored_groups::StoredGroups,
     },
@@ -62,37 +63,6 @@ pub(super) struct Reviewer<'a> {
     bounds: i64,
 }
 
-/// The state of one review.
-#[derive(Default)]
-pub(super) struct Pass {
-    pub(super) now: i64,
-    /// For each log that has lost records: the start up to which the losses are counted, and the present one.
-    pub(super) deleted: HashMap<LogId, (Offset, Offset)>,
-    /// The lowest position of any group in each log. Only the disk limit needs it.
-    pub(super) read_ends: Option<HashMap<LogId, Offset>>,
-    /// The logs in which a group stands before the start.
-    pub(super) overtaken: HashSet<LogId>,
-    /// The logs in which a group has no valid commit.
-    pub(super) exposed: HashSet<LogId>,
-    /// The clients of deleted topics that have left out the first records of a new one.
-    pub(super) late_starts: HashMap<LogId, Vec<Skip>>,
-    /// The topics from which the disk limit will soon take records.
-    pub(super) crowding: HashSet<TopicId>,
-    pub(super) logs_of_members: HashSet<LogId>,
-    /// The logs that another broker has led at the start or the end of the review.
-    foreign: HashSet<LogId>,
-    pub(super) seen: HashSet<PairKey>,
-    pub(super) faults: HashMap<PairKey, Tracked>,
-    pub(super) cases: Cases,
-    /// The queues from which the broker holds jobs back, because too many have failed.
-    pub(super) stalled: BTreeMap<Arc<str>, usize>,
-    /// Whether no broker has ever counted a loss, as after an upgrade.
-    pub(super) is_first_count: bool,
-    pub(super) has_backlog: bool,
-    pub(super) reads: usize,
-    cost: Duration,
-}
-
 impl<'a> Reviewer<'a> {
     pub(super) fn new(broker: &'a Broker, settings: GroupSettings) -> Self {
         let clock = broker.clock();
@@ -130,19 +100,20 @@ impl<'a> Reviewer<'a> {
     pub(super) async fn review(&mut self) -> bool {
         let env = self.broker.env();
         let began = self.broker.clock().monotonic();
-        let mut pass = Pass { now: self.origin_ms + began.as_millis() as i64, ..Pass::default() };
+        let now = self.origin_ms + began.as_millis() as i64;
+        let mut results = Results::default();
         env.reviews.are_holds_outdated.store(false, Ordering::Release);
-        let result = self.review_groups(&mut pass).await;
-        self.rested_at = began + pass.cost;
+        let outcome = self.review_groups(now, &mut results).await;
+        self.rested_at = began + results.cost;
         // The timer is not exact, and must not miss a turn.
-        let earliest = began + pass.cost.max(self.interval() / 2);
+        let earliest = began + results.cost.max(self.interval() / 2);
         let idle = Duration::from_millis(self.patience_ms as u64).min(periodic::IDLE_CONSUMER_REVIEW);
-        let is_idle = result.is_ok() && !pass.has_backlog;
+        let is_idle = outcome.is_ok() && !results.has_backlog;
         self.next = (earliest, if is_idle { earliest.max(began + idle) } else { earliest });
-        match &result {
-            Ok(()) => {
-                env.fetch_positions.watch_skips(mem::take(&mut pass.exposed), began);
-                self.finish(pass);
+        match &outcome {
+            Ok(facts) => {
+                env.fetch_positions.watch_skips(mem::take(&mut results.exposed), began);
+                self.finish(facts, results);
             }
             Err(error) => {
                 Cases::set_unknown(&env.conditions, &format_args!("cannot read the groups: {error}"))
@@ -151,7 +122,7 @@ impl<'a> Reviewer<'a> {
         // The changes stay pending if the store cannot take them, and its failure has a condition of its own.
         let _ = env.notebook.synchronize().await;
         losses::publish(env, &self.broker.topics());
-        result.is_ok()
+        outcome.is_ok()
     }
 
     /// `None` unless the disk limit wants a review.
@@ -164,18 +135,19 @@ impl<'a> Reviewer<'a> {
         periodic::consumer_review(self.patience_ms)
     }
 
-    async fn review_groups(&mut self, pass: &mut Pass) -> Result<(), StateStoreError> {
+    async fn review_groups(&mut self, now: i64, results: &mut Results) -> Result<Facts, StateStoreError> {
         let broker = self.broker;
         self.bounds = self.bounds_checksum();
         // Another broker may have counted a loss, or stored a fault, before it handed over a partition.
         let _ = broker.env().notebook.synchronize().await;
         let topics = broker.topics();
-        pass.stalled = broker.queues.stalled_groups();
-        pass.is_first_count = broker.env().notebook.pages().has_no_losses();
-        self.look_at_logs(&topics, pass);
+        let stalled = broker.queues.stalled_groups();
+        let is_first_count = broker.env().notebook.pages().has_no_losses();
+        let mut facts = Facts { now, stalled, is_first_count, ..Facts::default() };
+        self.inspect_logs(&topics, &mut facts, results);
         let fetches = self.fetches(&topics);
-        pass.late_starts = broker.env().fetch_positions.late_starts();
-        pass.has_backlog = !fetches.late.is_empty() || !pass.late_starts.is_empty();
+        facts.late_starts = broker.env().fetch_positions.late_starts();
+        results.has_backlog = !fetches.late.is_empty() || !facts.late_starts.is_empty();
         let mut unlisted: HashSet<_> = fetches.earlier.keys().copied().collect();
         let mut holds = broker.settings().retention_disk_percent.map(|_| DiskHolds::default());
         let mut stored_groups = StoredGroups::all(broker.storage().groups(), GROUP_PAGE);
@@ -186,33 +158,33 @@ impl<'a> Reviewer<'a> {
             );
             for (group, places) in page.iter().zip(join_all(reading).await) {
                 let places = places?;
-                pass.cost += TIME_PER_GROUP + TIME_PER_PLACE * places.len() as u32;
-                self.excuse_late_members(group, pass).await?;
+                results.cost += TIME_PER_GROUP + TIME_PER_PLACE * places.len() as u32;
+                self.excuse_late_members(group, &facts).await?;
                 let is_spared = match &mut holds {
                     Some(holds) => self.hold_records(group, &places, holds).await?,
                     None => false,
                 };
-                self.judge_group(group, &places, is_spared, pass).await?;
+                self.judge_group(group, &places, is_spared, &facts, results).await?;
                 unlisted.remove(&GroupKey::of(&group.id));
             }
         }
         // The broker deletes a group without commits between two starts of its consumer.
         for (key, known) in self.tracked.iter().filter(|(key, _)| unlisted.contains(&key.group())) {
-            self.await_member(*key, known, pass);
+            self.await_member(*key, known, now, results);
         }
-        pass.has_backlog |= holds.is_some_and(|it| it.publish(&topics, &broker.env().conditions));
-        Ok(())
+        results.has_backlog |= holds.is_some_and(|it| it.publish(&topics, &broker.env().conditions));
+        Ok(facts)
     }
 
     /// Notes the deletions before any offset is read. A later deletion belongs to the next review.
-    fn look_at_logs(&self, topics: &Topics, pass: &mut Pass) {
+    fn inspect_logs(&self, topics: &Topics, facts: &mut Facts, results: &mut Results) {
         let env = self.broker.env();
         let settings = self.broker.settings();
         for topic in topics.all() {
             let mut taken = 0;
             for log in &topic.partitions {
                 if !env.ownership.leads(log) {
-                    pass.foreign.insert(log.id());
+                    results.foreign.insert(log.id());
                     continue;
                 }
                 let notes = deletion_notes(&**log);
@@ -222,7 +194,7 @@ impl<'a> Reviewer<'a> {
                 }
                 let start = log.bounds().log_start;
                 if start.0 > 0 {
-                    pass.deleted.insert(log.id(), (losses::counted_start(env, log.id()).min(start), start));
+                    facts.deleted.insert(log.id(), (losses::counted_start(env, log.id()).min(start), start));
                 }
             }
             losses::record(
@@ -235,7 +207,7 @@ impl<'a> Reviewer<'a> {
             );
         }
         let Some(percent) = settings.retention_disk_percent else { return };
-        pass.read_ends = Some(HashMap::new());
+        results.read_ends = Some(HashMap::new());
         let Some(disk) = self.broker.monitor().disk_use().map(|it| it.dir) else { return };
         if disk.total_bytes.saturating_sub(disk.free_bytes)
             >= disk.total_bytes / 100 * u64::from(percent) / 4 * 3
@@ -244,7 +216,7 @@ impl<'a> Reviewer<'a> {
             let largest = topics.all().map(|it| size(it)).max().unwrap_or(0);
             // Small topics do not fill the disk, however full it is.
             let least = (largest / 4).max(disk.total_bytes / 100);
-            pass.crowding.extend(topics.all().filter(|it| size(it) > least).map(|it| it.id));
+            facts.crowding.extend(topics.all().filter(|it| size(it) > least).map(|it| it.id));
         }
     }
 
@@ -298,54 +270,56 @@ impl<'a> Reviewer<'a> {
         fetches
     }
 
-    fn finish(&mut self, mut pass: Pass) {
+    fn finish(&mut self, facts: &Facts, mut results: Results) {
         let env = self.broker.env();
         let topics = self.broker.topics();
-        self.record_late_starts(&topics, &pass);
-        self.tracked.retain(|key, _| pass.seen.contains(key));
+        self.record_late_starts(&topics, facts);
+        self.tracked.retain(|key, _| results.seen.contains(key));
         self.tracked.shrink_to(2 * self.tracked.len());
         let positions = env.fetch_positions.all.lock().len();
         env.reviews
             .bytes
             .store(self.tracked.len() * TRACKED_BYTES + positions * POSITION_BYTES, Ordering::Relaxed);
-        self.logs_of_members = mem::take(&mut pass.logs_of_members);
+        self.logs_of_members = mem::take(&mut results.logs_of_members);
         for log in topics.all().flat_map(|it| &it.partitions) {
-            pass.foreign.extend((!env.ownership.leads(log)).then(|| log.id()));
-            if let Some(ends) = &pass.read_ends {
+            results.foreign.extend((!env.ownership.leads(log)).then(|| log.id()));
+            if let Some(ends) = &results.read_ends {
                 deletion_notes(&**log).set_read_end(ends.get(&log.id()).copied().unwrap_or(Offset::ZERO));
             }
         }
-        self.changes(&pass, &topics).into_iter().for_each(|change| env.notebook.change(change));
-        *env.reviews.counted.lock() = pass.deleted.iter().map(|(log, (_, start))| (*log, *start)).collect();
-        mem::take(&mut pass.cases).publish(&env.conditions);
+        self.changes(facts, &results, &topics).into_iter().for_each(|change| env.notebook.change(change));
+        *env.reviews.counted.lock() = facts.deleted.iter().map(|(log, (_, start))| (*log, *start)).collect();
+        mem::take(&mut results.cases).publish(&env.conditions);
     }
 
     /// Brings the notebook's entries about this broker's logs up to date, and removes those that are too old.
-    fn changes(&mut self, pass: &Pass, topics: &Topics) -> Vec<Change> {
+    fn changes(&mut self, facts: &Facts, results: &Results, topics: &Topics) -> Vec<Change> {
         let pages = self.broker.env().notebook.pages();
         let wall = self.broker.clock().wall().0;
         let mut changes = Vec::new();
-        for log in &pass.overtaken {
-            let start = pass.deleted.get(log).map(|(_, start)| start.0);
+        for log in &results.overtaken {
+            let start = facts.deleted.get(log).map(|(_, start)| start.0);
             changes.extend(
                 (pages.counted.get(&log.0) != start.as_ref()).then_some(Change::Counted(log.0, start)),
             );
         }
-        let is_unused =
-            |log: &&u64| !pass.foreign.contains(&LogId(**log)) && !pass.overtaken.contains(&LogId(**log));
+        let is_unused = |log: &&u64| {
+            !results.foreign.contains(&LogId(**log)) && !results.overtaken.contains(&LogId(**log))
+        };
         changes.extend(pages.counted.keys().filter(is_unused).map(|log| Change::Counted(*log, None)));
-        for (key, tracked) in &pass.faults {
+        for (key, tracked) in &results.faults {
             let is_stored =
                 pages.faults.get(key).is_some_and(|it| it.wait.verdict() == tracked.wait.verdict());
             changes.extend((!is_stored).then_some(Change::Fault(*key, Some(*tracked))));
         }
-        let has_ended = |key: &&PairKey| !pass.foreign.contains(&key.log()) && !pass.faults.contains_key(key);
+        let has_ended =
+            |key: &&PairKey| !results.foreign.contains(&key.log()) && !results.faults.contains_key(key);
         changes.extend(pages.faults.keys().filter(has_ended).map(|key| Change::Fault(*key, None)));
         self.running_since.retain(|key, _| pages.habits.contains_key(key));
         let ended = pages
             .habits
             .iter()
-            .filter(|(key, it)| it.is_over(self.running_since.get(key).copied(), pass.now));
+            .filter(|(key, it)| it.is_over(self.running_since.get(key).copied(), facts.now));
         changes.extend(ended.map(|(key, _)| Change::Habit(*key, None)));
         changes.extend(pages.losses.iter().any(|it| it.is_forgotten(wall)).then_some(Change::Age(wall)));
         let announced = pages
