@@ -13,7 +13,7 @@ use crate::{
     Broker, Topic,
     broker::operator::OperatorError,
     groups::{GroupError, Groups},
-    metadata::internal_topics::MARK_PREFIX,
+    metadata::internal_topics::RESEND_GROUP_PREFIX,
     topics::losses,
 };
 
@@ -64,12 +64,12 @@ pub async fn answer(broker: &Broker, groups: &Groups, call: UndeleteCall) -> Res
     };
     match call {
         UndeleteCall::Deletions(name) => {
-            let pages = broker.env().notebook.pages();
-            let namesakes = pages.deleted_topics.iter().rev().filter(|it| it.name == name);
+            let contents = broker.env().consumer_history.contents();
+            let namesakes = contents.deleted_topics.iter().rev().filter(|it| it.name == name);
             return Ok(json!(Vec::from_iter(namesakes.map(|it| (it.id, it.is_restored)))));
         }
         // These offsets mark the dead letters that are handled. A letter that lost its mark would be retried twice.
-        UndeleteCall::RestartGroup { group, .. } if group.starts_with(MARK_PREFIX) => {}
+        UndeleteCall::RestartGroup { group, .. } if group.starts_with(RESEND_GROUP_PREFIX) => {}
         UndeleteCall::RestartGroup { group, topic } => {
             let topic = find(topic)?;
             let rows = (0..)

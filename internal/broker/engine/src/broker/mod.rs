@@ -30,8 +30,8 @@ use crate::{
     Catalog, Controller, Env, LiveSettings, LogLevels, Notices, OffsetsTopic, Ownership, RefusedRecords,
     Security, Topic, Topics, WaitingRecords,
     broker::operator::Operator,
-    conditions::Monitor,
-    consumers::{history::Notebook, review_state::Reviews, start_positions::ConsumerWatch},
+    conditions::ConditionChecks,
+    consumers::{history::ConsumerHistory, review_state::Reviews, start_positions::ConsumerWatch},
     controller::remember_configured,
     diagnostics::metrics::Metrics,
     groups::{GroupParts, offsets_topic::OffsetsLog},
@@ -80,7 +80,7 @@ pub struct Broker {
     reader: RecordReader,
     pub(crate) queues: Arc<Queues>,
     delivery: Arc<Delivery>,
-    monitor: Arc<Monitor>,
+    condition_checks: Arc<ConditionChecks>,
     operator: Arc<Operator>,
     cluster_id: String,
     kept_settings: Option<StoredSettings>,
@@ -163,9 +163,13 @@ impl Broker {
         if env.ownership.owns_all_shards() {
             queues.rewind().await?;
         }
-        let monitor =
-            Arc::new(Monitor::new(&controller, transactions.clone(), queues.clone(), delivery.clone()));
-        let operator = Arc::new(Operator::new(controller.clone(), monitor.clone()));
+        let condition_checks = Arc::new(ConditionChecks::new(
+            &controller,
+            transactions.clone(),
+            queues.clone(),
+            delivery.clone(),
+        ));
+        let operator = Arc::new(Operator::new(controller.clone(), condition_checks.clone()));
         Ok(Self {
             queues,
             delivery,
@@ -182,7 +186,7 @@ impl Broker {
             writer,
             cluster_id,
             kept_settings,
-            monitor,
+            condition_checks,
             operator,
             log_levels: OnceLock::new(),
             threads: Mutex::default(),
@@ -237,8 +241,8 @@ impl Broker {
         &self.delivery
     }
 
-    pub fn monitor(&self) -> &Arc<Monitor> {
-        &self.monitor
+    pub fn condition_checks(&self) -> &Arc<ConditionChecks> {
+        &self.condition_checks
     }
 
     pub fn operator(&self) -> &Operator {
@@ -304,7 +308,7 @@ impl Broker {
         &self.registry
     }
 
-    /// The table in which the parts raise their faults. Readers use [`health`](Monitor::health).
+    /// The table in which the parts raise their faults. Readers use [`health`](ConditionChecks::health).
     pub fn conditions(&self) -> &Conditions {
         &self.env.conditions
     }
@@ -432,7 +436,7 @@ async fn open_env(
         headroom: Headroom::default(),
         metrics: Metrics::default(),
         timer: Default::default(),
-        notebook: Notebook::new(notes.clone()),
+        consumer_history: ConsumerHistory::new(notes.clone()),
         notes,
         reviews: Reviews::new(settings.memory.lag),
         fetch_positions: Default::default(),

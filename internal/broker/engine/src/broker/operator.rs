@@ -20,7 +20,7 @@ use tokio::{
 
 use crate::{
     Controller, Env, MQTT_STATE_TOPIC, Security, SecurityError,
-    conditions::Monitor,
+    conditions::ConditionChecks,
     consumers::{
         reader_holds::HOLD_CALL,
         start_positions::{CREATOR_CALL, NEWS_CALL, WATCH_CALL},
@@ -205,7 +205,7 @@ pub struct Operator {
     env: Arc<Env>,
     security: Arc<Security>,
     controller: Arc<Controller>,
-    monitor: Arc<Monitor>,
+    condition_checks: Arc<ConditionChecks>,
     /// Reaches the MQTT server, if there is one.
     mqtt_calls: OnceLock<mpsc::Sender<MqttCall>>,
     /// The MQTT routes of this broker, in words.
@@ -222,11 +222,11 @@ pub fn receive_alert_tests(operator: &Operator) -> mpsc::Receiver<oneshot::Sende
 }
 
 impl Operator {
-    pub(crate) fn new(controller: Arc<Controller>, monitor: Arc<Monitor>) -> Self {
+    pub(crate) fn new(controller: Arc<Controller>, condition_checks: Arc<ConditionChecks>) -> Self {
         let env = controller.env.clone();
         let security = controller.security.clone();
         let (mqtt_calls, mqtt_routes, alert_tests) = Default::default();
-        Self { env, security, controller, monitor, mqtt_calls, mqtt_routes, alert_tests }
+        Self { env, security, controller, condition_checks, mqtt_calls, mqtt_routes, alert_tests }
     }
 
     /// Makes the caller the MQTT server that answers calls. Only the first caller gets any. `routes` describes its routes.
@@ -263,13 +263,13 @@ impl Operator {
             let operator = self.clone();
             tokio::spawn(async move {
                 if let Some(group) = body.strip_prefix(PROGRESS_CALL) {
-                    let _ = answer.send(operator.monitor.queues.answer_progress(group).await);
+                    let _ = answer.send(operator.condition_checks.queues.answer_progress(group).await);
                 } else if let Some(question) = body.strip_prefix(ISOLATION_CALL) {
-                    let _ = answer.send(operator.monitor.queues.answer_isolation(question));
+                    let _ = answer.send(operator.condition_checks.queues.answer_isolation(question));
                 } else if let Some(question) = body.strip_prefix(RIVALS_CALL) {
-                    let _ = answer.send(operator.monitor.queues.answer_rivals(question));
+                    let _ = answer.send(operator.condition_checks.queues.answer_rivals(question));
                 } else if let Some(positions) = body.strip_prefix(HOLD_CALL) {
-                    operator.monitor.queues.hold_for_peer(positions);
+                    operator.condition_checks.queues.hold_for_peer(positions);
                     let _ = answer.send(Bytes::new());
                 } else if let Some(request) = body.strip_prefix(WATCH_CALL) {
                     let starts = &operator.env.consumer_watch.starts;
@@ -292,7 +292,7 @@ impl Operator {
                     follower_reads::count_losses_for_peer(&operator.env, starts).await;
                     let _ = answer.send(Bytes::new());
                 } else if let Some(join) = body.strip_prefix(JOIN_CALL) {
-                    let _ = answer.send(operator.monitor.transactions.answer_join(join).await);
+                    let _ = answer.send(operator.condition_checks.transactions.answer_join(join).await);
                 } else if body == AWAITS_GROUPS || body == PROTECTS_LETTERS || body == ENDS_LOGINS {
                     let _ = answer.send(Bytes::new());
                 } else if body != CATCH_UP {
@@ -341,11 +341,11 @@ impl Operator {
         }
         if let OperatorCall::Conditions = call {
             // The user is unknown here, so the answer has no names.
-            self.monitor.measure().await;
-            return Ok(json!(self.monitor.health(&|_, _| false)));
+            self.condition_checks.measure().await;
+            return Ok(json!(self.condition_checks.health(&|_, _| false)));
         }
         if let OperatorCall::HangingTransactions(topic) = &call {
-            let found = self.monitor.transactions.hanging_in(topic).await;
+            let found = self.condition_checks.transactions.hanging_in(topic).await;
             return found.map(|it| json!(it)).map_err(|error| OperatorError::Unavailable(error.to_string()));
         }
         if let OperatorCall::TestAlerts = call {

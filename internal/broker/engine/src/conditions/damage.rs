@@ -7,12 +7,12 @@ use ottla_storage::{
     conditions::{Case, Named},
 };
 
-use super::{Monitor, causes::DAMAGE};
+use super::{ConditionChecks, causes::DAMAGE};
 use crate::Topics;
 
-pub(super) fn measure(monitor: &Monitor) {
-    if let Some(report) = monitor.env.storage.damage() {
-        monitor.env.conditions.set(&DAMAGE, cases(report.damage, &monitor.catalog.topics()));
+pub(super) fn measure(checks: &ConditionChecks) {
+    if let Some(report) = checks.env.storage.damage() {
+        checks.env.conditions.set(&DAMAGE, cases(report.damage, &checks.catalog.topics()));
     }
 }
 

@@ -6,36 +6,36 @@ use ottla_health::disk::{DISK_ALMOST_FULL, is_short, judge};
 use ottla_storage::{DataDir, conditions::Case};
 use tokio::{task::spawn_blocking, time::timeout};
 
-use super::{DiskUse, Monitor, PATIENCE, causes::FEW_INODES};
+use super::{CHECK_TIMEOUT, ConditionChecks, DiskUse, causes::FEW_INODES};
 
-pub(super) async fn measure(monitor: &Monitor) {
-    if !monitor.env.ownership.owns_all_shards() {
+pub(super) async fn measure(checks: &ConditionChecks) {
+    if !checks.env.ownership.owns_all_shards() {
         return;
     }
     let answer =
-        timeout(PATIENCE, ask(monitor)).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        timeout(CHECK_TIMEOUT, ask(checks)).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     match &answer {
         Ok(disk) => {
             // The storage has its own conditions for a full disk.
-            let disk = (!monitor.env.storage.metrics().is_disk_full).then_some(disk);
-            monitor.set_case(&DISK_ALMOST_FULL, disk.and_then(|it| few_bytes(monitor, &it.dir)));
-            monitor.set_case(&FEW_INODES, disk.and_then(few_inodes));
+            let disk = (!checks.env.storage.metrics().is_disk_full).then_some(disk);
+            checks.set_case(&DISK_ALMOST_FULL, disk.and_then(|it| few_bytes(checks, &it.dir)));
+            checks.set_case(&FEW_INODES, disk.and_then(few_inodes));
         }
         Err(error) => {
             for cause in [&DISK_ALMOST_FULL, &FEW_INODES] {
-                monitor
+                checks
                     .env
                     .conditions
                     .set_unknown(cause, &format_args!("cannot read the disk's free space: {error}"));
             }
         }
     }
-    *monitor.disk_use.lock() = answer.ok();
+    *checks.disk_use.lock() = answer.ok();
 }
 
-async fn ask(monitor: &Monitor) -> io::Result<DiskUse> {
-    let turn = monitor.disk_turn.clone().lock_owned().await;
-    let storage = monitor.env.storage.clone();
+async fn ask(checks: &ConditionChecks) -> io::Result<DiskUse> {
+    let turn = checks.disk_turn.clone().lock_owned().await;
+    let storage = checks.env.storage.clone();
     let read = move || {
         let _turn = turn;
         Ok(DiskUse { dir: storage.data_dir()?, inodes: storage.inodes() })
@@ -43,8 +43,11 @@ async fn ask(monitor: &Monitor) -> io::Result<DiskUse> {
     spawn_blocking(read).await?
 }
 
-fn few_bytes(monitor: &Monitor, &DataDir { ref path, free_bytes, total_bytes }: &DataDir) -> Option<Case> {
-    let topics = monitor.catalog.topics();
+fn few_bytes(
+    checks: &ConditionChecks,
+    &DataDir { ref path, free_bytes, total_bytes }: &DataDir,
+) -> Option<Case> {
+    let topics = checks.catalog.topics();
     let partitions =
         topics.all().flat_map(|topic| topic.partitions.iter().map(|log| (log.local_size(), &*topic.name)));
     judge(&path.to_string_lossy(), free_bytes, total_bytes, partitions)

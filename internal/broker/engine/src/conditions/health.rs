@@ -9,7 +9,7 @@ use ottla_text::amounts::{counted, time_span};
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
-use super::Monitor;
+use super::ConditionChecks;
 use crate::diagnostics::suggested_commands;
 
 /// Everything that a broker knows about its own faults.
@@ -87,7 +87,7 @@ pub struct CommandLine {
     end: String,
 }
 
-impl Monitor {
+impl ConditionChecks {
     /// The conditions of this broker. Call [`measure`](Self::measure) first, or some are up to a minute old. `sees` tells whether
     /// the user may learn a name.
     pub fn health(&self, sees: &dyn Fn(ResourceKind, &str) -> bool) -> Health {

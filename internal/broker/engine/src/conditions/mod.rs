@@ -38,10 +38,10 @@ use crate::{
 };
 
 /// How long a measurement waits for the disk or the database. Doctor may wait only 3 s for the answer.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Measures the other parts of the broker.
-pub struct Monitor {
+pub struct ConditionChecks {
     env: Arc<Env>,
     catalog: Arc<Catalog>,
     security: Arc<Security>,
@@ -65,7 +65,7 @@ pub struct DiskUse {
     pub inodes: Option<(u64, u64)>,
 }
 
-impl Monitor {
+impl ConditionChecks {
     pub(crate) fn new(
         Controller { env, catalog, security, registry, refused, .. }: &Controller,
         transactions: Arc<Transactions>,

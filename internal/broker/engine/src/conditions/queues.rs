@@ -13,7 +13,7 @@ use ottla_storage::{
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{
-    Monitor, PATIENCE,
+    CHECK_TIMEOUT, ConditionChecks,
     causes::{QUEUE_DEAD_LETTERS, QUEUE_OLD_LETTERS, ROUTE_WITHOUT_OWNER},
 };
 use crate::{
@@ -25,7 +25,7 @@ use crate::{
 /// Dead letters are new for this long. A daily check still sees them.
 const NEW_LETTER_MS: i64 = 25 * 3_600_000;
 
-pub(super) fn measure(monitor: &Monitor) {
+pub(super) fn measure(checks: &ConditionChecks) {
     let stalled = |(group, partitions): (Arc<str>, usize)| {
         let name = if suggested_commands::is_safe(&group) {
             suggested_commands::quoted(&group)
@@ -37,28 +37,27 @@ pub(super) fn measure(monitor: &Monitor) {
             .with_command(CommandKind::Client, words)
             .naming(Named::Group(group.to_string()))
     };
-    monitor
+    checks
         .env
         .conditions
-        .set(&QUEUE_STALLED, monitor.queues.stalled_groups().into_iter().map(stalled).collect());
-    let failing = monitor.queues.failing_groups().into_iter();
+        .set(&QUEUE_STALLED, checks.queues.stalled_groups().into_iter().map(stalled).collect());
+    let failing = checks.queues.failing_groups().into_iter();
     let failing =
         failing.map(|(group, partitions)| about(&group, &format_args!("failing partitions: {partitions}")));
-    monitor.env.conditions.set(&QUEUE_FAILING, failing.collect());
-    let settings = &monitor.env.live_settings;
-    let ownership = &monitor.env.ownership;
+    checks.env.conditions.set(&QUEUE_FAILING, failing.collect());
+    let settings = &checks.env.live_settings;
+    let ownership = &checks.env.ownership;
     let own = settings.groups_with_settings().into_iter().filter(|it| ownership.coordinates(it));
     let paused = own.filter(|it| settings.queue_settings(it).is_paused);
-    monitor.env.conditions.set(&QUEUE_PAUSED, paused.map(|it| about(&it, &"it delivers nothing")).collect());
+    checks.env.conditions.set(&QUEUE_PAUSED, paused.map(|it| about(&it, &"it delivers nothing")).collect());
     let oversized =
         |(topic, what): (Arc<str>, String)| Case::new(&topic, &what).naming(Named::Topic(topic.to_string()));
-    monitor
+    checks
         .env
         .conditions
-        .set(&QUEUE_OVERSIZED, monitor.delivery.oversized_records().into_iter().map(oversized).collect());
-    let unowned =
-        monitor.delivery.unowned_routes().into_iter().filter(|it| ownership.coordinates(&it.source));
-    monitor.env.conditions.set(&ROUTE_WITHOUT_OWNER, unowned.map(without_owner).collect());
+        .set(&QUEUE_OVERSIZED, checks.delivery.oversized_records().into_iter().map(oversized).collect());
+    let unowned = checks.delivery.unowned_routes().into_iter().filter(|it| ownership.coordinates(&it.source));
+    checks.env.conditions.set(&ROUTE_WITHOUT_OWNER, unowned.map(without_owner).collect());
 }
 
 fn without_owner(RouteKey { has_dead_letters, target, source }: RouteKey) -> Case {
@@ -78,18 +77,18 @@ fn without_owner(RouteKey { has_dead_letters, target, source }: RouteKey) -> Cas
 }
 
 /// Measures the dead letters that nobody has handled. The cases have no reasons, because those can contain secrets.
-pub(super) async fn measure_letters(monitor: &Monitor) {
-    let groups = monitor.delivery.groups_with_letter_topics();
-    let counts = count_letters_of(&monitor.delivery, groups, Instant::now() + PATIENCE).await;
-    let deadline = Instant::now() + PATIENCE;
-    let conditions = &monitor.env.conditions;
-    let now = monitor.env.clock.wall();
+pub(super) async fn measure_letters(checks: &ConditionChecks) {
+    let groups = checks.delivery.groups_with_letter_topics();
+    let counts = count_letters_of(&checks.delivery, groups, Instant::now() + CHECK_TIMEOUT).await;
+    let deadline = Instant::now() + CHECK_TIMEOUT;
+    let conditions = &checks.env.conditions;
+    let now = checks.env.clock.wall();
     let (mut new, mut old, mut is_unknown) = (Vec::new(), Vec::new(), false);
     let before = conditions.cases(QUEUE_DEAD_LETTERS.code);
     for (group, count) in &counts {
         // The letters of a deleted group are ordinary records, which nobody can retry or discard.
         if count.newest.is_some()
-            && matches!(timeout_at(deadline, is_deleted(monitor, group)).await, Ok(Ok(true)))
+            && matches!(timeout_at(deadline, is_deleted(checks, group)).await, Ok(Ok(true)))
         {
             continue;
         }
@@ -113,8 +112,8 @@ pub(super) async fn measure_letters(monitor: &Monitor) {
     }
 }
 
-async fn is_deleted(monitor: &Monitor, group: &str) -> Result<bool, StateStoreError> {
-    let store = monitor.env.storage.groups();
+async fn is_deleted(checks: &ConditionChecks, group: &str) -> Result<bool, StateStoreError> {
+    let store = checks.env.storage.groups();
     Ok(store.load_group(group).await?.is_none() && store.shares(group, None).await?.is_empty())
 }
 
@@ -124,31 +123,31 @@ fn about(group: &str, detail: &dyn Display) -> Case {
 }
 
 /// Reports the jobs that were deleted while no worker ran, and the records that retention keeps for a missing group.
-pub(super) async fn measure_deleted(monitor: &Monitor) {
+pub(super) async fn measure_deleted(checks: &ConditionChecks) {
     // `measure_waiting` reports a store that fails or hangs, and the next measurement continues the work.
-    let deleted = timeout(PATIENCE, monitor.queues.count_deleted());
-    let _ = tokio::join!(deleted, monitor.queues.measure_awaited(PATIENCE));
+    let deleted = timeout(CHECK_TIMEOUT, checks.queues.count_deleted());
+    let _ = tokio::join!(deleted, checks.queues.measure_awaited(CHECK_TIMEOUT));
 }
 
 /// Measures the records that wait in the store.
-pub(super) async fn measure_waiting(monitor: &Monitor) {
-    let why = match timeout(PATIENCE, monitor.delivery.waiting()).await {
+pub(super) async fn measure_waiting(checks: &ConditionChecks) {
+    let why = match timeout(CHECK_TIMEOUT, checks.delivery.waiting()).await {
         Ok(Ok(waiting)) => {
-            monitor.set_case(&QUEUE_SPACE, little_space(monitor, &waiting));
-            monitor.env.conditions.set(&DEAD_LETTERS_BLOCKED, blocked(monitor, &waiting, true));
-            return monitor.env.conditions.set(&SCHEDULE_BLOCKED, blocked(monitor, &waiting, false));
+            checks.set_case(&QUEUE_SPACE, little_space(checks, &waiting));
+            checks.env.conditions.set(&DEAD_LETTERS_BLOCKED, blocked(checks, &waiting, true));
+            return checks.env.conditions.set(&SCHEDULE_BLOCKED, blocked(checks, &waiting, false));
         }
         Ok(Err(error)) => error.to_string(),
         Err(_) => "timed out".into(),
     };
     for cause in [&QUEUE_SPACE, &DEAD_LETTERS_BLOCKED, &SCHEDULE_BLOCKED] {
-        monitor.env.conditions.set_unknown(cause, &format_args!("cannot read the database: {why}"));
+        checks.env.conditions.set_unknown(cause, &format_args!("cannot read the database: {why}"));
     }
 }
 
-fn little_space(monitor: &Monitor, waiting: &[Waiting]) -> Option<Case> {
+fn little_space(checks: &ConditionChecks, waiting: &[Waiting]) -> Option<Case> {
     let bytes = waiting.iter().map(|it| it.bytes).sum();
-    let settings = monitor.env.settings();
+    let settings = checks.env.settings();
     settings.queues.is_space_almost_full(bytes).then(|| {
         let words = format!("ottla config set --broker {} queue.waiting.bytes=SIZE", settings.node_id);
         Case::of_broker(&format_args!(
@@ -161,8 +160,8 @@ fn little_space(monitor: &Monitor, waiting: &[Waiting]) -> Option<Case> {
 }
 
 /// One case for each topic that cannot take its records. In a cluster, one broker reports each topic.
-fn blocked(monitor: &Monitor, waiting: &[Waiting], has_dead_letters: bool) -> Vec<Case> {
-    let creates_topics = has_dead_letters && monitor.env.settings().queues.creates_dead_letter_topics;
+fn blocked(checks: &ConditionChecks, waiting: &[Waiting], has_dead_letters: bool) -> Vec<Case> {
+    let creates_topics = has_dead_letters && checks.env.settings().queues.creates_dead_letter_topics;
     let case = |Waiting { topic, records, obstacle, has_default_copies, .. }: &Waiting| {
         let obstacle = obstacle.as_ref().filter(|it| !(creates_topics && **it == Obstacle::Missing))?;
         let detail = format!("{obstacle}; records that wait: {records}");
@@ -175,6 +174,6 @@ fn blocked(monitor: &Monitor, waiting: &[Waiting], has_dead_letters: bool) -> Ve
         }
         Some(case.with_command(CommandKind::Client, format!("ottla {words}")))
     };
-    let own = waiting.iter().filter(|it| monitor.env.ownership.coordinates(&it.topic));
+    let own = waiting.iter().filter(|it| checks.env.ownership.coordinates(&it.topic));
     own.filter(|it| it.has_dead_letters == has_dead_letters).filter_map(case).collect()
 }

@@ -4,10 +4,10 @@ use std::{sync::Arc, time::Duration};
 
 use ottla_storage::conditions::Conditions;
 
-use super::{Monitor, damage, disk, limits, precautions, queues, undeletes};
+use super::{ConditionChecks, damage, disk, limits, precautions, queues, undeletes};
 use crate::{diagnostics::metrics::Metrics, services::periodic, topics::losses};
 
-impl Monitor {
+impl ConditionChecks {
     /// Adds the server's own measurements, which must not wait. Only the first call has an effect.
     pub fn measure_also(&self, measure: fn(&Conditions, &Metrics)) {
         let _ = self.of_server.set(measure);

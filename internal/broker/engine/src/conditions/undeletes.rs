@@ -4,16 +4,16 @@ use ottla_records::copied::UNDELETE_GROUP;
 use ottla_storage::conditions::{Case, Named};
 use tokio::time::timeout;
 
-use super::{Monitor, PATIENCE, causes::UNDELETE_UNFINISHED};
+use super::{CHECK_TIMEOUT, ConditionChecks, causes::UNDELETE_UNFINISHED};
 use crate::topics::losses;
 
-pub(super) async fn measure(monitor: &Monitor) {
-    let env = &monitor.env;
+pub(super) async fn measure(checks: &ConditionChecks) {
+    let env = &checks.env;
     // In a cluster, the command pauses no queue.
     if env.storage.cluster().is_some() {
         return;
     }
-    let why = match timeout(PATIENCE, losses::offsets_of(env, UNDELETE_GROUP)).await {
+    let why = match timeout(CHECK_TIMEOUT, losses::offsets_of(env, UNDELETE_GROUP)).await {
         Ok(Ok(marks)) => {
             let case = |name: &str| {
                 Case::new(name, &"its undelete is not complete").naming(Named::Topic(name.into()))

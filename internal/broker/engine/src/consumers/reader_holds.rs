@@ -16,7 +16,7 @@ use crate::{Ownership, Topic, Topics};
 /// The call that announces new positions. Each follows as a topic id, a partition and an offset.
 pub(crate) const HOLD_CALL: &[u8] = b"hold ";
 /// A frozen broker loses its partitions a little later.
-const CALL_PATIENCE: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub(crate) struct ReaderHolds(Mutex<Holds>);
@@ -63,7 +63,7 @@ impl ReaderHolds {
             let body = Bytes::from(body);
             let view = ownership.view();
             let others = view.nodes.iter().map(|it| it.id).filter(|id| *id != own_id);
-            let ask = |id| ownership.peers().ask(id, PeerService::Engine, body.clone(), CALL_PATIENCE);
+            let ask = |id| ownership.peers().ask(id, PeerService::Engine, body.clone(), CALL_TIMEOUT);
             join_all(Vec::from_iter(others.map(ask))).await;
         }
     }

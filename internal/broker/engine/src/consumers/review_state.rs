@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::consumers::fetch_positions::POSITION_BYTES;
 
 /// How long a consumer waits for the count of its loss.
-pub(crate) const COUNT_PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const REVIEW_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(crate) struct Reviews {
     /// Whether the last review has succeeded in time. It is sent after each one.

@@ -75,7 +75,7 @@ impl Controller {
         partitions: Option<i32>,
     ) -> Result<Arc<Topic>, CreateError> {
         let request = TopicRequest { name: name.to_owned(), partitions, ..TopicRequest::default() };
-        // A deletion that is under way has reached the notebook when the change begins.
+        // A deletion that is under way has reached the consumer history when the change begins.
         let created = self.change(async move |this| {
             if let Some(former) = losses::former_partitions(&this.env, &request.name) {
                 let same = TopicRequest { partitions: Some(former), ..request.clone() };

@@ -35,7 +35,7 @@ use crate::{
         start_positions::{Interests, StoppedGroups},
         stored_groups::StoredGroups,
     },
-    metadata::internal_topics::MARK_PREFIX,
+    metadata::internal_topics::RESEND_GROUP_PREFIX,
     topics::losses::{self, offsets_of},
 };
 
@@ -205,7 +205,7 @@ impl Sweep<'_> {
 
     /// A dead-letter topic keeps its letters for ever. Without the marks, their jobs would be sent again.
     fn may_expire(&self, group: &str) -> bool {
-        self.groups.parts().env.ownership.coordinates(group) && !group.starts_with(MARK_PREFIX)
+        self.groups.parts().env.ownership.coordinates(group) && !group.starts_with(RESEND_GROUP_PREFIX)
     }
 
     fn has_retention_for(&self, row: &OffsetRow) -> bool {

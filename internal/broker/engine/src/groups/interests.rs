@@ -38,9 +38,9 @@ pub(crate) async fn is_visible(
 impl Group {
     /// Takes over the deleted topics that release 0.6 has noted for the group.
     pub(super) fn adopt_noted_readers(&mut self, parts: &GroupParts) {
-        let pages = parts.env.notebook.pages();
+        let contents = parts.env.consumer_history.contents();
         let now = parts.env.clock.wall().0;
-        for reader in pages.readers.iter().filter(|it| *it.group == *self.id && !it.is_forgotten(now)) {
+        for reader in contents.readers.iter().filter(|it| *it.group == *self.id && !it.is_forgotten(now)) {
             self.interests.note_missing(&reader.topic, Some(TopicId(reader.topic_id)), reader.at);
         }
     }

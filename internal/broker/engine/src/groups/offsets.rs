@@ -15,7 +15,7 @@ use super::{
     step::Step,
 };
 use crate::{
-    consumers::start_positions::INTEREST_BYTES, metadata::internal_topics::MARK_PREFIX,
+    consumers::start_positions::INTEREST_BYTES, metadata::internal_topics::RESEND_GROUP_PREFIX,
     topics::losses::offsets_of,
 };
 
@@ -47,7 +47,8 @@ impl<F, S: FnOnce(&dyn GroupStore, &str, Vec<OffsetRow>) -> F> Commit<S> {
 /// Whether commits show what a consumer reads. The marks of dead letters do not. Neither do the commits with metadata of a program
 /// that is no member, such as the mirror: it could not read a position, which has none.
 pub(super) fn are_of_consumer(group: &str, are_of_member: bool, offsets: &[OffsetRow]) -> bool {
-    !group.starts_with(MARK_PREFIX) && (are_of_member || offsets.iter().all(|it| it.metadata.is_empty()))
+    !group.starts_with(RESEND_GROUP_PREFIX)
+        && (are_of_member || offsets.iter().all(|it| it.metadata.is_empty()))
 }
 
 impl Group {

@@ -51,8 +51,8 @@ impl Owner {
         let [handle, groups] = Groups::pair(&table, &context);
         let mut scheduler = Scheduler::new(table, context);
         delete_offsets_of_gone_topics(&parts).await?;
-        // The groups take over the readers that release 0.6 has noted. After a failure, the next review reads the notebook.
-        let _ = parts.env.notebook.synchronize().await;
+        // The groups take over the readers that release 0.6 has noted. After a failure, the next review reads the consumer history.
+        let _ = parts.env.consumer_history.synchronize().await;
         let deliverer = groups.clone();
         scheduler.context.start(async move { deliverer.deliver_news().await });
         // Otherwise the groups are loaded when the broker gains their shards.

@@ -21,7 +21,7 @@ impl Groups {
         let env = &self.parts().env;
         let is_recent = |time| env.time.millis_since(time) <= AFTER_START_MS;
         // The position may belong to the previous topic of this name.
-        let is_replaced = env.notebook.pages().last_deletion(&topic.name).is_some_and(is_recent);
+        let is_replaced = env.consumer_history.contents().last_deletion(&topic.name).is_some_and(is_recent);
         if env.ownership.owns_all_shards()
             && is_recent(env.started_at)
             && !is_replaced

@@ -17,7 +17,7 @@ use crate::{
         WatchedPartition,
     },
     topics::{
-        losses::{PATIENCE, follow},
+        losses::{COUNT_TIMEOUT, follow},
         read::{Unread, first_unread},
     },
 };
@@ -27,7 +27,7 @@ use crate::{
 const UNCOMMITTED_MS_MAX: i64 = 60_000;
 /// The most partitions or news in one call to another broker.
 const CALL_ITEMS_MAX: usize = 2000;
-const CALL_PATIENCE: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A partition without a commit.
 #[derive(Clone)]
@@ -111,7 +111,7 @@ impl Groups {
         let Lookup { member, has_committed, asked } = self.look_up(group, consumer, keys).await?;
         let env = &self.parts().env;
         let _followed = follow(env, asked.iter().map(|it| it.0.log()).collect()).await;
-        let (now, deadline, mut plan) = (env.clock.wall().0, Instant::now() + PATIENCE, Plan::default());
+        let (now, deadline, mut plan) = (env.clock.wall().0, Instant::now() + COUNT_TIMEOUT, Plan::default());
         for (partition, mut start) in asked {
             if !has_committed
                 && !has_commits
@@ -192,7 +192,7 @@ impl Groups {
         let view = env.ownership.view();
         let body = call(CREATOR_CALL, &(consumer.fetcher, newest_log.0));
         let others = view.nodes.iter().filter(|it| it.id != env.settings().node_id);
-        let ask = |node| env.ownership.peers().ask(node, PeerService::Engine, body.clone(), CALL_PATIENCE);
+        let ask = |node| env.ownership.peers().ask(node, PeerService::Engine, body.clone(), CALL_TIMEOUT);
         join_all(Vec::from_iter(others.map(|it| ask(it.id)))).await;
     }
 
@@ -263,7 +263,7 @@ impl Groups {
             is_watched &= env.consumer_watch.starts.watch(&request, env.clock.monotonic());
             for node in view.nodes.iter().filter(|it| it.id != own_id) {
                 let body = call(WATCH_CALL, &request);
-                calls.push(env.ownership.peers().ask(node.id, PeerService::Engine, body, CALL_PATIENCE));
+                calls.push(env.ownership.peers().ask(node.id, PeerService::Engine, body, CALL_TIMEOUT));
             }
         }
         join_all(calls).await.iter().all(|it| it.as_ref().is_ok_and(Bytes::is_empty)) && is_watched
@@ -287,7 +287,7 @@ impl Groups {
         {
             for news in news.chunks(CALL_ITEMS_MAX) {
                 let body = call(NEWS_CALL, &(&group, news));
-                let _ = env.ownership.peers().ask(node, PeerService::Engine, body, CALL_PATIENCE).await;
+                let _ = env.ownership.peers().ask(node, PeerService::Engine, body, CALL_TIMEOUT).await;
             }
         }
     }

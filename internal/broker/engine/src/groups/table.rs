@@ -136,10 +136,10 @@ impl Table {
         let _ = self.to_owner.send(message);
     }
 
-    /// Calls `look` for each entry. Locks one shard at a time.
-    pub(super) fn for_each(&self, mut look: impl FnMut(&Arc<str>, &mut Entry)) {
+    /// Calls `visit` for each entry. Locks one shard at a time.
+    pub(super) fn for_each(&self, mut visit: impl FnMut(&Arc<str>, &mut Entry)) {
         for shard in &self.shards {
-            shard.lock().iter_mut().for_each(|(id, entry)| look(id, entry));
+            shard.lock().iter_mut().for_each(|(id, entry)| visit(id, entry));
         }
     }
 

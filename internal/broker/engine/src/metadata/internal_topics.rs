@@ -7,7 +7,7 @@
 //! under such a name. Until that topic is deleted, it replaces the built-in one: clients can read and delete it,
 //! but not write to it.
 
-pub use ottla_health::queues::MARK_PREFIX;
+pub use ottla_health::queues::RESEND_GROUP_PREFIX;
 pub(crate) use ottla_health::queues::marked_queue;
 use ottla_records::{LogId, TopicId};
 

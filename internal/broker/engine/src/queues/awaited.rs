@@ -62,9 +62,9 @@ pub(super) fn row_of<'a>(rows: &'a [ShareRow], topic: &Topic, partition: i32) ->
 
 impl Queues {
     /// Measures `retention-waits` for the partitions that this broker leads.
-    pub(crate) async fn measure_awaited(&self, patience: Duration) {
+    pub(crate) async fn measure_awaited(&self, wait_max: Duration) {
         let conditions = &self.context.env.conditions;
-        match timeout(patience, self.find_missing_groups()).await {
+        match timeout(wait_max, self.find_missing_groups()).await {
             Ok(Ok(cases)) => conditions.set(&RETENTION_WAITS, cases),
             Ok(Err(error)) => conditions.set_unknown(&RETENTION_WAITS, &error),
             Err(_) => conditions.set_unknown(&RETENTION_WAITS, &"the storage has not answered in time"),

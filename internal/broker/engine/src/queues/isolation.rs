@@ -29,7 +29,7 @@ pub(crate) const ISOLATION_CALL: &[u8] = b"isolation ";
 /// The call that asks whether a job has a rival. The group and whether the delivery is the last one follow as JSON.
 pub(crate) const RIVALS_CALL: &[u8] = b"rivals ";
 const OBJECTION: &[u8] = b"no";
-const CALL_PATIENCE: Duration = Duration::from_millis(500);
+const CALL_TIMEOUT: Duration = Duration::from_millis(500);
 /// The pause after an objection.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
 /// For this long after a fetch, the other brokers keep the member free for the job that the fetch has not got.
@@ -235,7 +235,7 @@ async fn any_objects(env: &Env, call: &[u8], question: serde_json::Result<Vec<u8
     let node = env.settings().node_id;
     let body = Bytes::from([call, &question.unwrap_or_default()].concat());
     let others = Vec::from_iter(ownership.view().nodes.iter().map(|it| it.id).filter(|id| *id != node));
-    let ask = |id| ownership.peers().ask(id, PeerService::Engine, body.clone(), CALL_PATIENCE);
+    let ask = |id| ownership.peers().ask(id, PeerService::Engine, body.clone(), CALL_TIMEOUT);
     let answers = join_all(Vec::from_iter(others.into_iter().map(ask))).await;
     answers.iter().flatten().any(|it| *it == OBJECTION)
 }

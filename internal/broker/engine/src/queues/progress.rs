@@ -27,7 +27,7 @@ use crate::{Controller, Topic, groups::share_rows, services::periodic, topics::r
 const ROUNDS: u128 = periodic::QUEUE_TOPICS.as_millis() / periodic::QUEUE_LOG_ENDS.as_millis();
 /// The start of a call between brokers for [`LeaderProgress`]. The group's id follows.
 pub(crate) const PROGRESS_CALL: &[u8] = b"queue progress ";
-const CALL_PATIENCE: Duration = Duration::from_secs(1);
+const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A share group in one partition.
 #[derive(Clone, Debug)]
@@ -105,7 +105,7 @@ impl Queues {
         let body = Bytes::from([PROGRESS_CALL, group.as_bytes()].concat());
         let foreign = all.iter().filter(|it| it.in_flight.is_none());
         let leaders = BTreeSet::from_iter(foreign.filter_map(|it| view.leader(Shard::of_log(it.log())).node));
-        let ask = |node| ownership.peers().ask(node, PeerService::Engine, body.clone(), CALL_PATIENCE);
+        let ask = |node| ownership.peers().ask(node, PeerService::Engine, body.clone(), CALL_TIMEOUT);
         let answers = join_all(Vec::from_iter(leaders.into_iter().map(ask))).await;
         let mut told = BTreeMap::new();
         for answer in answers.into_iter().flatten() {

@@ -19,7 +19,7 @@ use crate::{
     Env,
     consumers::{
         fetch_positions::{Fetched, Fetcher, UnsentReads},
-        review_state::COUNT_PATIENCE,
+        review_state::REVIEW_TIMEOUT,
     },
     services::periodic,
 };
@@ -103,7 +103,7 @@ pub(crate) async fn count_losses_at_leaders(env: &Env, starts: impl Iterator<Ite
             body.put_i64(start.0);
         }
     }
-    calls.send(COUNT_PATIENCE).await;
+    calls.send(REVIEW_TIMEOUT).await;
 }
 
 /// Follows a [`LOSSES_CALL`].
@@ -117,7 +117,7 @@ pub(crate) async fn count_losses_for_peer(env: &Env, body: &[u8]) {
     if *results.borrow() && !is_counted() {
         env.reviews.request();
         env.timer.review_due.notify_one();
-        let _ = timeout(COUNT_PATIENCE, results.wait_for(|is_working| !is_working || is_counted())).await;
+        let _ = timeout(REVIEW_TIMEOUT, results.wait_for(|is_working| !is_working || is_counted())).await;
     }
 }
 
@@ -144,9 +144,9 @@ impl<'a> Calls<'a> {
         Some(self.bodies.entry(leader).or_insert_with(|| self.name.to_vec()))
     }
 
-    async fn send(self, patience: Duration) {
+    async fn send(self, wait_max: Duration) {
         let peers = self.env.ownership.peers();
-        let ask = |(node, body): (i32, Vec<u8>)| peers.ask(node, PeerService::Engine, body.into(), patience);
+        let ask = |(node, body): (i32, Vec<u8>)| peers.ask(node, PeerService::Engine, body.into(), wait_max);
         join_all(Vec::from_iter(self.bodies.into_iter().map(ask))).await;
     }
 }

@@ -22,10 +22,10 @@ impl Followed {
         ownership: &Ownership,
         topic: &Topic,
         partitions: &[usize],
-        patience: Duration,
+        wait_max: Duration,
     ) -> Vec<usize> {
         let cluster = ownership.peers();
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + wait_max;
         let mut pause = Duration::ZERO;
         loop {
             let lacking = self.lacking(ownership, topic, partitions);

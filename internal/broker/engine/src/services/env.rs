@@ -17,8 +17,8 @@ use ottla_storage::{
 use crate::{
     LiveSettings, Notices, Ownership, Topic, Topics,
     consumers::{
-        fetch_positions::FetchPositions, history::Notebook, reader_holds::ReaderHolds, review_state::Reviews,
-        start_positions::ConsumerWatch,
+        fetch_positions::FetchPositions, history::ConsumerHistory, reader_holds::ReaderHolds,
+        review_state::Reviews, start_positions::ConsumerWatch,
     },
     diagnostics::metrics::Metrics,
     metadata::notes::Notes,
@@ -44,7 +44,7 @@ pub struct Env {
     pub(crate) metrics: Metrics,
     pub(crate) timer: MeasurementTimer,
     pub(crate) notes: Notes,
-    pub(crate) notebook: Notebook,
+    pub(crate) consumer_history: ConsumerHistory,
     pub(crate) reviews: Reviews,
     pub(crate) fetch_positions: FetchPositions,
     pub(crate) consumer_watch: ConsumerWatch,

@@ -1,4 +1,4 @@
-//! Records the losses of groups in the notebook, and shows them as conditions. It counts the losses that come with a change of the
+//! Records the losses of groups in the consumer history, and shows them as conditions. It counts the losses that come with a change of the
 //! broker's state: expired offsets and deleted topics. [`unread`](crate::lag::review) counts those at the start of a log.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -25,12 +25,12 @@ use crate::{
         stored_groups::StoredGroups,
     },
     diagnostics::limited_log::quoted,
-    metadata::internal_topics::MARK_PREFIX,
+    metadata::internal_topics::RESEND_GROUP_PREFIX,
     topics::read::{Unread, first_after, first_unread},
 };
 
 /// How long a count waits for other leaders and for reads, and then how long it waits for the store.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(2);
+pub(crate) const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many groups are listed at a time. An id can have 32 KiB.
 const GROUP_PAGE: usize = 64;
 /// A case names this many losses of a group.
@@ -58,14 +58,14 @@ pub struct DeletedTopic {
 
 /// Where a group stands in its topics.
 #[derive(Default)]
-struct Places {
+struct GroupPositions {
     /// For each partition: the first unfinished offset, and how many later ones a queue has finished.
     stored: Vec<(OffsetKey, Offset, i64)>,
     /// The result of [`uncommitted_since`] for each topic that has one.
     uncommitted: Vec<(TopicId, TimestampMs)>,
 }
 
-impl Places {
+impl GroupPositions {
     fn of_offsets(rows: &[OffsetRow], has_had_members: bool) -> Self {
         let topics = rows.chunk_by(|one, other| one.key.topic == other.key.topic);
         let since = |rows: &[OffsetRow]| Some((rows[0].key.topic, uncommitted_since(rows, has_had_members)?));
@@ -84,7 +84,7 @@ pub(crate) fn uncommitted_since(rows: &[OffsetRow], has_had_members: bool) -> Op
     rows.iter().filter(|it| has_had_members && it.offset.0 >= 0).map(|it| it.committed_at).max()
 }
 
-/// Logs a loss, and adds it to the notebook. `committed_at` is the time of the group's last commit in the topic.
+/// Logs a loss, and adds it to the consumer history. `committed_at` is the time of the group's last commit in the topic.
 pub(crate) fn record(
     env: &Env,
     group: Option<&str>,
@@ -110,7 +110,7 @@ pub(crate) fn record(
     };
     // The table of conditions has limits, so the log gets every loss.
     tracing::info!(group = group.map(|it| quoted(&it).to_string()), "{}", describe(env, &loss));
-    env.notebook.change(Change::Lost(loss, committed_at));
+    env.consumer_history.change(Change::Lost(loss, committed_at));
 }
 
 /// Records the unread records behind offsets that have expired. The caller must then [`store`] them.
@@ -126,7 +126,7 @@ pub(crate) async fn record_expiry(
     for rows in expired.chunk_by(|one, other| one.key.topic == other.key.topic) {
         let Some(topic) = topics.with_id(rows[0].key.topic) else { continue };
         let _followed = follow(env, topic.partitions.iter().collect()).await;
-        let count = count_unread(env, topic, &Places::of_offsets(rows, is_whole(topic.id))).await;
+        let count = count_unread(env, topic, &GroupPositions::of_offsets(rows, is_whole(topic.id))).await;
         if count.records > 0 || count.is_partial {
             let offsets =
                 rows.iter().take(LOGGED_OFFSETS_MAX).map(|it| format!("{}:{}", it.key.partition, it.offset));
@@ -137,18 +137,18 @@ pub(crate) async fn record_expiry(
     }
 }
 
-/// Whether records of a topic may wait for a group. `positions` count in the partitions that lack one of its `offsets`.
+/// Whether records of a topic may wait for a group. `starts` count in the partitions that lack one of its `offsets`.
 pub(crate) async fn has_unread(
     env: &Env,
     topic: &Topic,
     offsets: &[OffsetRow],
-    positions: Vec<(OffsetKey, Offset)>,
+    starts: Vec<(OffsetKey, Offset)>,
     has_had_members: bool,
 ) -> bool {
-    let mut places = Places::of_offsets(offsets, has_had_members);
-    places.stored.splice(..0, positions.into_iter().map(|(key, offset)| (key, offset, 0)));
+    let mut positions = GroupPositions::of_offsets(offsets, has_had_members);
+    positions.stored.splice(..0, starts.into_iter().map(|(key, offset)| (key, offset, 0)));
     let _followed = follow(env, topic.partitions.iter().collect()).await;
-    let count = count_unread(env, topic, &places).await;
+    let count = count_unread(env, topic, &positions).await;
     count.records > 0 || count.is_partial
 }
 
@@ -156,7 +156,9 @@ pub(crate) async fn has_unread(
 pub(crate) async fn record_deletion(env: &Env, doomed: &[Arc<Topic>]) {
     if env.ownership.owns_all_shards() {
         let now = env.clock.wall().0;
-        doomed.iter().for_each(|it| env.notebook.change(Change::DeletedName(it.name.to_string(), now)));
+        doomed
+            .iter()
+            .for_each(|it| env.consumer_history.change(Change::DeletedName(it.name.to_string(), now)));
     }
     if let Err(error) = count_in_doomed(env, doomed).await {
         env.failures.failed("counting the unread records of a deleted topic", &error);
@@ -182,7 +184,7 @@ pub(crate) async fn remember_deleted(env: &Env, deleted: &[Arc<Topic>]) {
                 partitions: i32::try_from(topic.partitions.len()).ok(),
                 is_restored: false,
             };
-            env.notebook.change(Change::DeletedTopic(deletion));
+            env.consumer_history.change(Change::DeletedTopic(deletion));
         }
         store(env).await;
     }
@@ -196,28 +198,29 @@ pub(crate) async fn note_restored(
     (deleted, ends): (TopicId, u64),
     restored: &Topic,
 ) -> Result<u64, StateStoreError> {
-    let deletion = env.notebook.pages().deleted_topics.iter().find(|it| it.id == deleted.0).cloned();
+    let deletion =
+        env.consumer_history.contents().deleted_topics.iter().find(|it| it.id == deleted.0).cloned();
     let records = deletion.as_ref().map_or(0, |it| it.ends.saturating_sub(ends));
     // A run that continues repeats its call.
     let is_same = |it: &Loss| it.cause == LossCause::Undelete && it.topic_id == restored.id.0;
-    let is_recorded = env.notebook.pages().losses.iter().any(is_same);
+    let is_recorded = env.consumer_history.contents().losses.iter().any(is_same);
     if !is_recorded {
         record(env, None, restored, LossCause::Undelete, Count { records, is_partial: false }, i64::MAX);
     }
     if deletion.is_some_and(|it| *it.name == *restored.name) {
-        env.notebook.change(Change::Restored(deleted));
+        env.consumer_history.change(Change::Restored(deleted));
     }
-    env.notebook.change(Change::Survived(deleted));
+    env.consumer_history.change(Change::Survived(deleted));
     env.fetch_positions.note_restored(restored);
     env.consumer_watch.resets.note_restored(restored);
     publish(env, topics);
-    env.notebook.synchronize().await.map(|()| records)
+    env.consumer_history.synchronize().await.map(|()| records)
 }
 
 /// The latest deletion comes first.
 pub(crate) fn restorable_topics(env: &Env) -> Vec<DeletedTopic> {
     let now = env.clock.wall();
-    let pages = env.notebook.pages();
+    let contents = env.consumer_history.contents();
     let restorable = |Deletion { name, at, is_restored, .. }: &Deletion| {
         let restorable_until = restorable_until(env, *at).filter(|it| now < *it)?;
         Some(DeletedTopic {
@@ -227,22 +230,22 @@ pub(crate) fn restorable_topics(env: &Env) -> Vec<DeletedTopic> {
             is_restored: *is_restored,
         })
     };
-    pages.deleted_topics.iter().rev().filter_map(restorable).collect()
+    contents.deleted_topics.iter().rev().filter_map(restorable).collect()
 }
 
 /// The number of partitions of the last deleted topic of this name, while an undelete can restore it.
 pub(crate) fn former_partitions(env: &Env, name: &str) -> Option<i32> {
-    let last = env.notebook.pages().deleted_topics.iter().rfind(|it| it.name == name).cloned()?;
+    let last = env.consumer_history.contents().deleted_topics.iter().rfind(|it| it.name == name).cloned()?;
     last.partitions.filter(|_| restorable_until(env, last.at).is_some_and(|it| env.clock.wall() < it))
 }
 
 /// Sets the conditions. In a cluster, the coordinator of a group reports its losses in all partitions.
 pub(crate) fn publish(env: &Env, topics: &Topics) {
-    if let Some(why) = env.notebook.take_damage() {
+    if let Some(why) = env.consumer_history.take_damage() {
         env.failures.task_failed("reading the history of consumers", &why);
     }
     let now = env.clock.wall().0;
-    let pages = env.notebook.pages();
+    let contents = env.consumer_history.contents();
     for cause in [&RECORDS_LOST, &OFFSETS_EXPIRED, &TOPIC_DELETED, &TOPIC_RESTORED, &EARLIER_LOSSES] {
         let subject_of = |loss: &Loss| {
             cause_of(loss, topics, now).filter(|it| it.code == cause.code)?;
@@ -250,11 +253,11 @@ pub(crate) fn publish(env: &Env, topics: &Topics) {
             env.ownership.coordinates(&subject).then_some(subject)
         };
         let mut by_subject = BTreeMap::<String, Vec<&Loss>>::new();
-        for (subject, loss) in pages.losses.iter().rev().filter_map(|it| Some((subject_of(it)?, it))) {
+        for (subject, loss) in contents.losses.iter().rev().filter_map(|it| Some((subject_of(it)?, it))) {
             by_subject.entry(subject).or_default().push(loss);
         }
         let cases = by_subject.iter().map(|(subject, losses)| case(env, subject, losses)).collect();
-        let has_more = pages.omitted_losses.iter().any(|it| subject_of(it).is_some());
+        let has_more = contents.omitted_losses.iter().any(|it| subject_of(it).is_some());
         env.conditions.set_some(cause, cases, has_more);
     }
 }
@@ -331,9 +334,9 @@ fn restorable_until(env: &Env, deleted_at: i64) -> Option<TimestampMs> {
     env.storage.backup().map(|_| TimestampMs(deleted_at.saturating_add(history_ms)))
 }
 
-/// After a failure, the next review stores the notebook.
+/// After a failure, the next review stores the consumer history.
 pub(crate) async fn store(env: &Env) {
-    let _ = timeout(PATIENCE, env.notebook.synchronize()).await;
+    let _ = timeout(COUNT_TIMEOUT, env.consumer_history.synchronize()).await;
 }
 
 async fn count_in_doomed(env: &Env, doomed: &[Arc<Topic>]) -> Result<(), StateStoreError> {
@@ -347,10 +350,10 @@ async fn count_in_doomed(env: &Env, doomed: &[Arc<Topic>]) -> Result<(), StateSt
     for topic in read {
         let mut stored_groups = StoredGroups::of_topic(store, topic.id, GROUP_PAGE);
         while let Some(mut page) = stored_groups.next_page().await? {
-            page.retain(|it| !it.id.starts_with(MARK_PREFIX));
-            let reading = Vec::from_iter(page.iter().map(|group| places_in(env, group, topic)));
-            for (group, places) in page.iter().zip(join_all(reading).await) {
-                let count = count_unread(env, topic, &places?).await;
+            page.retain(|it| !it.id.starts_with(RESEND_GROUP_PREFIX));
+            let reading = Vec::from_iter(page.iter().map(|group| positions_in(env, group, topic)));
+            for (group, positions) in page.iter().zip(join_all(reading).await) {
+                let count = count_unread(env, topic, &positions?).await;
                 record(env, Some(&group.id), topic, LossCause::DeletedTopic, count, i64::MAX);
             }
         }
@@ -376,21 +379,25 @@ pub(crate) async fn offsets_of(env: &Env, group: &str) -> Result<Vec<OffsetRow>,
     }
 }
 
-async fn places_in(env: &Env, group: &GroupListing, topic: &Topic) -> Result<Places, StateStoreError> {
+async fn positions_in(
+    env: &Env,
+    group: &GroupListing,
+    topic: &Topic,
+) -> Result<GroupPositions, StateStoreError> {
     if group.kind != Some(GroupKind::Share) {
         let keys = (0..topic.partitions.len() as i32).map(|it| topic.offset_key(it));
         let rows = env.storage.groups().read_offsets(&group.id, keys.collect()).await?;
-        return Ok(Places::of_offsets(&rows, !group.protocol_type.is_empty()));
+        return Ok(GroupPositions::of_offsets(&rows, !group.protocol_type.is_empty()));
     }
     let rows = env.storage.groups().shares(&group.id, None).await?;
     let stored = rows.iter().map(|it| (it.key.partition, it.start, it.finished)).collect();
-    Ok(Places { stored, ..Places::default() })
+    Ok(GroupPositions { stored, ..GroupPositions::default() })
 }
 
 /// While the result is held, the logs of other leaders have bounds and can be read, unless their leader has not answered.
 pub(crate) async fn follow(env: &Env, logs: Vec<&Arc<dyn Log>>) -> Vec<Following> {
     let ownership = &env.ownership;
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + COUNT_TIMEOUT;
     let mut followed = Vec::new();
     let foreign = logs.into_iter().filter(|log| !ownership.leads(log));
     for question in Vec::from_iter(foreign.map(|log| ownership.peers().follow(log.id()))) {
@@ -399,16 +406,16 @@ pub(crate) async fn follow(env: &Env, logs: Vec<&Arc<dyn Log>>) -> Vec<Following
     followed
 }
 
-async fn count_unread(env: &Env, topic: &Topic, places: &Places) -> Count {
-    let deadline = Instant::now() + PATIENCE;
+async fn count_unread(env: &Env, topic: &Topic, positions: &GroupPositions) -> Count {
+    let deadline = Instant::now() + COUNT_TIMEOUT;
     let mut count = Count::default();
-    let stored = places.stored.iter().filter(|(key, offset, _)| key.topic == topic.id && offset.0 >= 0);
+    let stored = positions.stored.iter().filter(|(key, offset, _)| key.topic == topic.id && offset.0 >= 0);
     let stored =
         BTreeMap::from_iter(stored.map(|&(key, offset, finished)| (key.partition.0, (offset, finished))));
-    let since = places.uncommitted.iter().find(|it| it.0 == topic.id);
+    let since = positions.uncommitted.iter().find(|it| it.0 == topic.id);
     for (partition, log) in (0..).zip(&topic.partitions).filter(|_| !topic.is_internal) {
         let (offset, finished) = match (stored.get(&partition), since) {
-            (Some(place), _) => *place,
+            (Some(position), _) => *position,
             (None, None) => continue,
             (None, Some((_, since))) => {
                 let first = timeout_at(deadline, first_after(log, *since)).await.ok().flatten();
@@ -435,6 +442,6 @@ async fn count_unread(env: &Env, topic: &Topic, places: &Places) -> Count {
 
 /// The log start up to which the losses of all groups are counted.
 pub(crate) fn counted_start(env: &Env, log: LogId) -> Offset {
-    let stored = env.notebook.pages().counted.get(&log.0).copied();
+    let stored = env.consumer_history.contents().counted.get(&log.0).copied();
     env.reviews.counted(log).max(Offset(stored.unwrap_or(0)))
 }

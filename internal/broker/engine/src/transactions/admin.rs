@@ -36,7 +36,7 @@ impl Transactions {
         if !self.env.ownership.coordinates(id) {
             return Err(TransactionError::Moved);
         }
-        if let Some(transaction) = self.look_at(id, Transaction::clone).await {
+        if let Some(transaction) = self.inspect(id, Transaction::clone).await {
             return Ok(Some(transaction));
         }
         Ok(rows::restore(self.env.storage.groups(), id, now(&*self.env.clock)).await?)
@@ -88,7 +88,7 @@ impl Transactions {
             }
             let current = page.into_iter().map(|(id, stored)| async move {
                 let (record, state) = self
-                    .look_at(&id, |it| (*it.record(), it.state()))
+                    .inspect(&id, |it| (*it.record(), it.state()))
                     .await
                     .filter(|_| self.env.ownership.coordinates(&id))
                     .unwrap_or((stored, stored.state()));
@@ -171,7 +171,7 @@ impl Transactions {
     }
 
     /// Reads the state of an id that is in memory.
-    pub(super) async fn look_at<T>(&self, id: &str, read: impl FnOnce(&Transaction) -> T) -> Option<T> {
+    pub(super) async fn inspect<T>(&self, id: &str, read: impl FnOnce(&Transaction) -> T) -> Option<T> {
         self.get(id)?.lock().await.transaction.as_ref().map(read)
     }
 }

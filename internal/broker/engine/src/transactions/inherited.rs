@@ -82,7 +82,8 @@ impl TransactionLock {
             !joins && is_older_than(limit_of_age(&env.time, env.settings().producer_id_expiration));
         // A producer continues its sequence in a topic that was created again.
         let topics = self.coordinator.catalog.topics();
-        let deleted_at = topics.with_id(topic).and_then(|it| env.notebook.pages().last_deletion(&it.name));
+        let deleted_at =
+            topics.with_id(topic).and_then(|it| env.consumer_history.contents().last_deletion(&it.name));
         let may_be_replaced = deleted_at.is_some_and(|at| is_older_than(TimestampMs(at.0.saturating_add(1))));
         !may_have_expired && !may_be_replaced
     }

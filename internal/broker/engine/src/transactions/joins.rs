@@ -19,7 +19,7 @@ pub(crate) const JOIN_CALL: &[u8] = b"join transaction ";
 /// The answer that makes the producer try again. Any other one is final, also the error of release 0.6.
 const LATER: &[u8] = b"later";
 /// The coordinator may first wait for the markers of the last transaction.
-const CALL_PATIENCE: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Deserialize, Serialize)]
 struct Join {
@@ -50,7 +50,7 @@ impl Transactions {
         } else {
             let node = ownership.view().leader(Shard::of_name(id)).node.ok_or(TransactionError::Moved)?;
             let body = [JOIN_CALL, json!(join).to_string().as_bytes()].concat();
-            let answer = ownership.peers().ask(node, PeerService::Engine, body.into(), CALL_PATIENCE).await;
+            let answer = ownership.peers().ask(node, PeerService::Engine, body.into(), CALL_TIMEOUT).await;
             answer.map_err(|_| TransactionError::Moved)?
         };
         if answer == LATER { Err(TransactionError::Moved) } else { Ok(()) }

@@ -97,7 +97,7 @@ impl Transactions {
             return owners;
         }
         for id in self.ids(|slot| slot.is_none_or(|slot| slot.transaction.as_ref().is_some_and(owns))) {
-            let found = self.look_at(&id, owned).await.unwrap_or_default();
+            let found = self.inspect(&id, owned).await.unwrap_or_default();
             owners.extend(found.into_iter().map(|producer| (producer, id.clone())));
             if owners.len() == producers.len() {
                 break;

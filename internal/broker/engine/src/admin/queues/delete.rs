@@ -16,7 +16,7 @@ use crate::{
     Broker, Requester, Topic, begin_deleting_topics,
     groups::{self, GroupDescription, GroupError, Groups},
     lag::{self, Measured},
-    metadata::internal_topics::MARK_PREFIX,
+    metadata::internal_topics::RESEND_GROUP_PREFIX,
     settings::{OwnGroupSettings, SettingChanges},
 };
 
@@ -186,7 +186,7 @@ fn other_use(broker: &Broker, readers: &Measured, queue: &str, topic: &Topic) ->
     let mut others = readers
         .groups
         .iter()
-        .filter(|it| *it.overview.id != *queue && !it.overview.id.starts_with(MARK_PREFIX));
+        .filter(|it| *it.overview.id != *queue && !it.overview.id.starts_with(RESEND_GROUP_PREFIX));
     let sends_letters =
         |group: &Arc<str>| **group != *queue && settings.queue_settings(group).dead_letters.as_ref() == name;
     if others.any(|group| group.topics.iter().any(|it| it.name == topic.name)) {

@@ -13,7 +13,7 @@ use crate::{
     Broker,
     groups::Groups,
     lag::{self, GroupLag},
-    metadata::internal_topics::MARK_PREFIX,
+    metadata::internal_topics::RESEND_GROUP_PREFIX,
     queues::delivery::{LetterBound, LetterChoice, OpenLetters, Resend, ResendError},
 };
 
@@ -88,7 +88,7 @@ async fn other_groups(
     let reads = |group: &&GroupLag| group.topics.iter().any(|it| sources.contains(&it.name));
     let readers = measured.groups.iter().filter(reads).map(|it| &*it.overview.id);
     let mut others = BTreeSet::from_iter(measured.is_incomplete.then_some(None));
-    for id in readers.filter(|id| *id != queue && !id.starts_with(MARK_PREFIX)) {
+    for id in readers.filter(|id| *id != queue && !id.starts_with(RESEND_GROUP_PREFIX)) {
         let is_named = others.len() < NAMED_GROUPS_MAX && id.len() <= NAMED_ID_BYTES_MAX && sees(id);
         others.insert(is_named.then(|| id.to_owned()));
     }

@@ -5,7 +5,7 @@ mod causes;
 use ottla_storage::conditions::{Case, Named};
 
 use self::causes::{DELETES_NOTHING, DENIES_ALL};
-use super::Monitor;
+use super::ConditionChecks;
 use crate::{
     Topic, Topics,
     rules::{Acl, AclFilter, NameFilter, Operation, Pattern, Permission, ResourceKind},
@@ -14,20 +14,19 @@ use crate::{
 /// A repair changes all topics. The table has no space for more, so further ones are not described.
 const TOPICS_MAX: usize = 1000;
 
-pub(super) fn measure(monitor: &Monitor) {
-    let topics = monitor.catalog.topics();
+pub(super) fn measure(checks: &ConditionChecks) {
+    let topics = checks.catalog.topics();
     let cases = topics.all().filter(|topic| deletes_nothing(topic, &topics)).take(TOPICS_MAX).map(|topic| {
         Case::new(&format!("topic {}", topic.name), &"its cleanup.policy is empty")
             .naming(Named::Topic(topic.name.to_string()))
             .with_argument(&topic.name)
     });
-    monitor.env.conditions.set(&DELETES_NOTHING, cases.collect());
+    checks.env.conditions.set(&DELETES_NOTHING, cases.collect());
 
     let filter =
         AclFilter { name: NameFilter::Is(Some(Pattern::Literal), Some("*".into())), ..AclFilter::default() };
-    let acls =
-        if monitor.security.checks_permissions() { monitor.security.acls(&filter) } else { Vec::new() };
-    monitor.set_case(&DENIES_ALL, acls.iter().find(|acl| denies_all(acl)).map(|acl| Case::of_broker(acl)));
+    let acls = if checks.security.checks_permissions() { checks.security.acls(&filter) } else { Vec::new() };
+    checks.set_case(&DENIES_ALL, acls.iter().find(|acl| denies_all(acl)).map(|acl| Case::of_broker(acl)));
 }
 
 fn deletes_nothing(topic: &Topic, topics: &Topics) -> bool {

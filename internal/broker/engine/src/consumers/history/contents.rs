@@ -1,4 +1,4 @@
-//! The contents of the notebook. `docs/internals/formats/state.md` describes its JSON.
+//! The contents of the consumer history. `docs/internals/formats/state.md` describes its JSON.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use ottla_health::{
 use ottla_records::{LogId, TimestampMs, TopicId, crc::crc32c};
 use serde::{Deserialize, Serialize};
 
-/// The name under which the pages are stored.
+/// The name under which the contents are stored.
 pub(super) const NOTE: &str = "consumers";
 /// The most entries of each kind. Together they take less than 2 MiB.
 const LOSSES_MAX: usize = 300;
@@ -21,7 +21,7 @@ const LOSS_MEMORY_MS: i64 = 8 * DAY_MS;
 
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub(crate) struct Pages {
+pub(crate) struct Contents {
     /// The latest comes last.
     pub(crate) losses: Vec<Loss>,
     /// For each cause, the latest loss that did not fit into `losses`. While it is news, that list is incomplete.
@@ -33,7 +33,8 @@ pub(crate) struct Pages {
     /// By group and log. Of each topic, a broker stores only the partition with the oldest fault.
     pub(crate) faults: BTreeMap<PairKey, Tracked>,
     /// By group and topic.
-    pub(crate) habits: BTreeMap<PairKey, Habit>,
+    #[serde(rename = "habits")]
+    pub(crate) usual_pauses: BTreeMap<PairKey, Habit>,
     /// The topics that a backup still has. The latest deletion comes last.
     pub(crate) deleted_topics: Vec<Deletion>,
     /// On a single broker, the CRC-32C of each name whose topic was deleted, with the time. The latest deletion comes last.
@@ -146,7 +147,7 @@ pub(crate) enum Change {
     Survived(TopicId),
     Counted(u64, Option<i64>),
     Fault(PairKey, Option<Tracked>),
-    Habit(PairKey, Option<Habit>),
+    UsualPause(PairKey, Option<Habit>),
     DeletedTopic(Deletion),
     /// The name of a topic, and the time of its deletion.
     DeletedName(String, i64),
@@ -199,7 +200,7 @@ impl Reader {
     }
 }
 
-impl Pages {
+impl Contents {
     pub(crate) fn has_no_losses(&self) -> bool {
         self.losses.is_empty() && self.counted.is_empty()
     }
@@ -235,7 +236,9 @@ impl Pages {
             }
             Change::Counted(log, start) => put(&mut self.counted, *log, *start, LOG_STARTS_MAX),
             Change::Fault(key, tracked) => put(&mut self.faults, *key, *tracked, ENTRIES_MAX),
-            Change::Habit(key, habit) => put(&mut self.habits, *key, *habit, 4 * ENTRIES_MAX),
+            Change::UsualPause(key, usual_pause) => {
+                put(&mut self.usual_pauses, *key, *usual_pause, 4 * ENTRIES_MAX)
+            }
             Change::DeletedTopic(deletion) => {
                 push(&mut self.deleted_topics, deletion.clone(), DELETED_TOPICS_MAX)
             }
@@ -319,16 +322,16 @@ mod tests {
 
     #[test]
     fn a_pause_that_version_0_6_has_stored_is_usual_once_it_recurs() {
-        let pages =
-            Pages::read(Some(r#"{"habits": {"7": {"pause_ms": 600000, "returned_at": 0}}}"#)).unwrap();
-        let habit = pages.habits[&PairKey(7)];
-        assert_eq!(habit.usual_ms(), None);
-        assert_eq!(Habit::after_return(Some(habit), 700_000, DAY_MS).usual_ms(), Some(600_000));
+        let contents =
+            Contents::read(Some(r#"{"habits": {"7": {"pause_ms": 600000, "returned_at": 0}}}"#)).unwrap();
+        let usual_pause = contents.usual_pauses[&PairKey(7)];
+        assert_eq!(usual_pause.usual_ms(), None);
+        assert_eq!(Habit::after_return(Some(usual_pause), 700_000, DAY_MS).usual_ms(), Some(600_000));
     }
 
     #[test]
     fn a_full_list_keeps_the_large_and_the_new_losses_and_first_drops_those_that_are_no_news() {
-        let mut pages = Pages::default();
+        let mut contents = Contents::default();
         let mut lose = |group: &str, records, at| {
             let loss = Loss {
                 group: Some(group.into()),
@@ -341,16 +344,16 @@ mod tests {
                 reported_at: at,
                 reported_records: records,
             };
-            pages.apply(&Change::Lost(loss, i64::MAX));
+            contents.apply(&Change::Lost(loss, i64::MAX));
         };
         lose("old", 9000, 0);
         lose("payments", 3000, 2 * DAY_MS);
         (1..1000).for_each(|it| lose(&format!("ci-{it}"), 2, 2 * DAY_MS + it));
         lose("new", 1, 2 * DAY_MS + 1000);
-        let has = |group| pages.losses.iter().any(|it| it.group.as_deref() == Some(group));
+        let has = |group| contents.losses.iter().any(|it| it.group.as_deref() == Some(group));
         assert_eq!(["old", "payments", "new"].map(has), [false, true, true]);
-        assert_eq!((pages.losses.len(), pages.omitted_losses.len()), (LOSSES_MAX, 1));
-        let has_lost = |group, days| pages.has_lost(group, TopicId([1; 16]), days * DAY_MS);
+        assert_eq!((contents.losses.len(), contents.omitted_losses.len()), (LOSSES_MAX, 1));
+        let has_lost = |group, days| contents.has_lost(group, TopicId([1; 16]), days * DAY_MS);
         assert_eq!(
             [has_lost("payments", 3), has_lost("other", 3), has_lost("other", 4)],
             [Some(true), None, Some(false)]
@@ -359,7 +362,7 @@ mod tests {
 
     #[test]
     fn the_losses_of_a_stopped_group_are_news_once_and_those_of_a_running_one_each_time() {
-        let lose = |pages: &mut Pages, at, committed_at| {
+        let lose = |contents: &mut Contents, at, committed_at| {
             let loss = Loss {
                 group: Some("g".into()),
                 topic: "t".into(),
@@ -371,18 +374,18 @@ mod tests {
                 reported_at: at,
                 reported_records: 10,
             };
-            pages.apply(&Change::Lost(loss, committed_at));
-            *pages = serde_json::from_str(&serde_json::to_string(pages).unwrap()).unwrap();
-            let [loss] = &pages.losses[..] else { panic!("{pages:?}") };
+            contents.apply(&Change::Lost(loss, committed_at));
+            *contents = serde_json::from_str(&serde_json::to_string(contents).unwrap()).unwrap();
+            let [loss] = &contents.losses[..] else { panic!("{contents:?}") };
             (loss.records, loss.reported_records, loss.is_news(at))
         };
-        let mut pages = Pages::default();
-        let habit = Habit::after_return(Some(Habit::after_return(None, 10, 10)), 8, 20);
-        pages.apply(&Change::Habit(PairKey::of_topic("g", TopicId([255; 16])), Some(habit)));
-        assert_eq!(lose(&mut pages, 100, 0), (10, 10, true));
-        assert_eq!(lose(&mut pages, 200, 150), (20, 20, true));
-        assert_eq!(lose(&mut pages, 2 * DAY_MS, 150), (30, 20, false));
-        assert_eq!(lose(&mut pages, 4 * DAY_MS, 3 * DAY_MS), (10, 10, true));
-        assert_eq!(Vec::from_iter(pages.habits.into_values()), [habit]);
+        let mut contents = Contents::default();
+        let usual_pause = Habit::after_return(Some(Habit::after_return(None, 10, 10)), 8, 20);
+        contents.apply(&Change::UsualPause(PairKey::of_topic("g", TopicId([255; 16])), Some(usual_pause)));
+        assert_eq!(lose(&mut contents, 100, 0), (10, 10, true));
+        assert_eq!(lose(&mut contents, 200, 150), (20, 20, true));
+        assert_eq!(lose(&mut contents, 2 * DAY_MS, 150), (30, 20, false));
+        assert_eq!(lose(&mut contents, 4 * DAY_MS, 3 * DAY_MS), (10, 10, true));
+        assert_eq!(Vec::from_iter(contents.usual_pauses.into_values()), [usual_pause]);
     }
 }

@@ -17,7 +17,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use self::contents::NOTE;
 pub(crate) use self::contents::{
-    Basis, Change, Deletion, GroupKey, Loss, LossCause, Pages, PairKey, Tracked,
+    Basis, Change, Contents, Deletion, GroupKey, Loss, LossCause, PairKey, Tracked,
 };
 pub use self::offline::note_offline_deletion;
 use crate::metadata::notes::Notes;
@@ -27,25 +27,25 @@ const PENDING_MAX: usize = 10_000;
 /// The note that keeps the last text that the broker could not read.
 const UNREADABLE_NOTE: &str = "consumers.unreadable";
 
-pub(crate) struct Notebook {
+pub(crate) struct ConsumerHistory {
     notes: Notes,
-    /// The stored pages with the pending changes.
-    pages: Mutex<Pages>,
+    /// The stored contents with the pending changes.
+    contents: Mutex<Contents>,
     pending: Mutex<Vec<Change>>,
-    /// The version of the settings at which the pages were read. It is held while the store is used.
+    /// The version of the settings at which the contents were read. It is held while the store is used.
     version: tokio::sync::Mutex<Option<u64>>,
     /// The error of an unreadable text, until it is reported.
     damage: Mutex<Option<String>>,
 }
 
-impl Notebook {
+impl ConsumerHistory {
     pub(crate) fn new(notes: Notes) -> Self {
-        let (pages, pending, version, damage) = Default::default();
-        Self { notes, pages, pending, version, damage }
+        let (contents, pending, version, damage) = Default::default();
+        Self { notes, contents, pending, version, damage }
     }
 
-    pub(crate) fn pages(&self) -> MutexGuard<'_, Pages> {
-        self.pages.lock()
+    pub(crate) fn contents(&self) -> MutexGuard<'_, Contents> {
+        self.contents.lock()
     }
 
     pub(crate) fn take_damage(&self) -> Option<String> {
@@ -54,7 +54,7 @@ impl Notebook {
 
     pub(crate) fn change(&self, change: Change) {
         let mut pending = self.pending.lock();
-        self.pages().apply(&change);
+        self.contents().apply(&change);
         if pending.len() < PENDING_MAX {
             pending.push(change);
         }
@@ -68,13 +68,13 @@ impl Notebook {
         if changes.is_empty() && *version == Some(current) {
             return Ok(());
         }
-        let mut stored = Pages::default();
+        let mut stored = Contents::default();
         let mut saved = None::<String>;
         loop {
             let mut unreadable = None;
             let change = |text: Option<&str>| {
-                stored = match Pages::read(text.filter(|it| Some(*it) != saved.as_deref())) {
-                    Ok(pages) => pages,
+                stored = match Contents::read(text.filter(|it| Some(*it) != saved.as_deref())) {
+                    Ok(contents) => contents,
                     Err(error) => {
                         unreadable = text.map(|it| (it.to_owned(), error));
                         return None;
@@ -94,7 +94,7 @@ impl Notebook {
         let mut pending = self.pending.lock();
         pending.drain(..changes.len());
         pending.iter().for_each(|it| stored.apply(it));
-        *self.pages() = mem::take(&mut stored);
+        *self.contents() = mem::take(&mut stored);
         *version = Some(current);
         Ok(())
     }

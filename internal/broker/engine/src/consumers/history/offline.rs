@@ -7,8 +7,8 @@ use ottla_storage::{
     note_owner,
 };
 
-use super::contents::{Change, Deletion, Loss, LossCause, NOTE, Pages};
-use crate::{consumers::stored_groups::StoredGroups, metadata::internal_topics::MARK_PREFIX};
+use super::contents::{Change, Contents, Deletion, Loss, LossCause, NOTE};
+use crate::{consumers::stored_groups::StoredGroups, metadata::internal_topics::RESEND_GROUP_PREFIX};
 
 /// How many groups are listed at a time. An id can have 32 KiB.
 const GROUP_PAGE: usize = 64;
@@ -24,9 +24,9 @@ pub async fn note_offline_deletion(
     let at = now.0;
     let stored = settings.load_settings().await?.remove(&owner).and_then(|mut it| it.remove(NOTE_SETTING));
     // The next start keeps and reports an unreadable note.
-    let Ok(mut pages) = Pages::read(stored.as_deref()) else { return Ok(()) };
+    let Ok(mut contents) = Contents::read(stored.as_deref()) else { return Ok(()) };
     for topic in doomed.iter().filter(|it| !it.settings.contains_key(ORDER_TOPIC)) {
-        pages.apply(&Change::DeletedTopic(Deletion {
+        contents.apply(&Change::DeletedTopic(Deletion {
             name: topic.name.clone(),
             at,
             id: topic.id.0,
@@ -36,10 +36,10 @@ pub async fn note_offline_deletion(
         }));
     }
     for topic in doomed {
-        pages.apply(&Change::DeletedName(topic.name.clone(), at));
+        contents.apply(&Change::DeletedName(topic.name.clone(), at));
         let mut stored_groups = StoredGroups::of_topic(groups, topic.id, GROUP_PAGE);
         while let Some(group) = stored_groups.next().await? {
-            if group.id.starts_with(MARK_PREFIX) {
+            if group.id.starts_with(RESEND_GROUP_PREFIX) {
                 continue;
             }
             let loss = Loss {
@@ -53,10 +53,10 @@ pub async fn note_offline_deletion(
                 reported_at: at,
                 reported_records: 0,
             };
-            pages.apply(&Change::Lost(loss, i64::MAX));
+            contents.apply(&Change::Lost(loss, i64::MAX));
         }
     }
-    let text =
-        serde_json::to_string(&pages).map_err(|error| StateStoreError::Refused(error.to_string().into()))?;
+    let text = serde_json::to_string(&contents)
+        .map_err(|error| StateStoreError::Refused(error.to_string().into()))?;
     settings.replace_settings(owner, StoredSettings::from([(NOTE_SETTING.into(), text)]), 0).await.map(drop)
 }

@@ -135,10 +135,10 @@ impl Fixture {
     }
 
     /// Waits until a background change is visible.
-    async fn until<T>(&self, look: impl AsyncFn() -> Option<T>) -> T {
+    async fn until<T>(&self, find: impl AsyncFn() -> Option<T>) -> T {
         let found = async {
             loop {
-                if let Some(found) = look().await {
+                if let Some(found) = find().await {
                     return found;
                 }
                 tokio::task::yield_now().await;

@@ -243,15 +243,15 @@ async fn stopped_groups_keep_their_offsets_and_the_shortest_lived_go_first() {
 #[tokio::test]
 async fn a_reader_that_release_0_6_has_noted_starts_the_next_topic_at_its_first_record() {
     let mut fixture = Fixture::new().await;
-    let pages: crate::consumers::history::Pages = serde_json::from_str(NOTE_OF_0_6).unwrap();
-    fixture.clock.set_wall_by(pages.readers[0].at - fixture.broker.clock().wall().0);
+    let contents: crate::consumers::history::Contents = serde_json::from_str(NOTE_OF_0_6).unwrap();
+    fixture.clock.set_wall_by(contents.readers[0].at - fixture.broker.clock().wall().0);
     fixture.store_note(NOTE_OF_0_6).await;
     fixture.crash().await;
     fixture.create("visits", 1).await;
     assert_eq!(fixture.positions_of_member("tracker", "visits").await, [Some(0)]);
     assert_eq!(fixture.positions_of_member("billing", "visits").await, [None]);
-    let pages = fixture.broker.env().notebook.pages();
-    assert_eq!([pages.losses.len(), pages.faults.len(), pages.deleted_topics.len()], [3, 2, 2]);
+    let contents = fixture.broker.env().consumer_history.contents();
+    assert_eq!([contents.losses.len(), contents.faults.len(), contents.deleted_topics.len()], [3, 2, 2]);
 }
 
 #[tokio::test]

@@ -80,10 +80,10 @@ async fn a_deletion_without_a_broker_notes_the_groups_of_the_topic() {
         .await
         .unwrap();
     let text = crate::load_note(env, "consumers").await.unwrap().unwrap();
-    let pages: crate::consumers::history::Pages = serde_json::from_str(&text).unwrap();
-    let losses = pages.losses.iter().map(|it| (it.group.as_deref(), it.is_partial));
+    let contents: crate::consumers::history::Contents = serde_json::from_str(&text).unwrap();
+    let losses = contents.losses.iter().map(|it| (it.group.as_deref(), it.is_partial));
     assert_eq!(Vec::from_iter(losses), [(Some(GROUP), true)]);
-    assert_eq!(Vec::from_iter(pages.deleted_topics.iter().map(|it| &*it.name)), ["orders"]);
+    assert_eq!(Vec::from_iter(contents.deleted_topics.iter().map(|it| &*it.name)), ["orders"]);
 }
 
 #[tokio::test]

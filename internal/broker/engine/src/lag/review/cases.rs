@@ -30,11 +30,11 @@ pub(super) struct Judged {
     pub(super) is_partial: bool,
     pub(super) waited_ms: i64,
     pub(super) risk: Option<Risk>,
-    pub(super) excuse: Option<Excuse>,
+    pub(super) explanation: Option<LagExplanation>,
 }
 
 /// Why a lag is harmless.
-pub(super) enum Excuse {
+pub(super) enum LagExplanation {
     KeepsUp,
     /// With the usual pause in milliseconds.
     Pauses(i64),
@@ -77,8 +77,10 @@ impl Cases {
             let detail = format!("records that wait in topic {}: {records}, for at least {waited}", it.topic);
             // The backlog of a stopped group grows, and that is no news.
             add(cause, Case::new(group, &detail).with_size(if it.runs { it.records as u64 } else { 0 }), it);
-        } else if let Some((excuse, it)) = topics.iter().find_map(|it| Some((it.excuse.as_ref()?, it))) {
-            add(&LAG_EXPLAINED, excuse.case(group, &it.topic), it);
+        } else if let Some((explanation, it)) =
+            topics.iter().find_map(|it| Some((it.explanation.as_ref()?, it)))
+        {
+            add(&LAG_EXPLAINED, explanation.case(group, &it.topic), it);
         }
     }
 
@@ -101,7 +103,7 @@ impl Judged {
     }
 }
 
-impl Excuse {
+impl LagExplanation {
     fn case(&self, group: &str, topic: &str) -> Case {
         let case = |why: &dyn Display| Case::new(group, &format_args!("in topic {topic}, {why}"));
         match self {

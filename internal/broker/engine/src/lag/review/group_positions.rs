@@ -29,18 +29,18 @@ pub(super) struct Fetches {
     /// The positions of the late members that earlier reviews have seen.
     pub(super) earlier: HashMap<GroupKey, Vec<FetchPosition>>,
     /// A client has got past such a position when it has fetched for this long without going back.
-    pub(super) patience: Duration,
+    pub(super) steady_time: Duration,
 }
 
-/// A group in a partition.
-pub(super) struct Place {
+/// The position of a group in a partition.
+pub(super) struct GroupPosition {
     pub(super) topic: Arc<Topic>,
     pub(super) partition: i32,
-    pub(super) stand: Stand,
+    pub(super) kind: PositionKind,
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Stand {
+pub(super) enum PositionKind {
     Committed {
         offset: Offset,
         at: TimestampMs,
@@ -69,14 +69,14 @@ pub(super) struct Members {
     pub(super) subscription: Subscription,
 }
 
-impl Place {
+impl GroupPosition {
     pub(super) fn log(&self) -> &Arc<dyn Log> {
         &self.topic.partitions[self.partition as usize]
     }
 
     pub(super) fn committed_at(&self) -> Option<TimestampMs> {
-        match self.stand {
-            Stand::Committed { at, .. } => Some(at),
+        match self.kind {
+            PositionKind::Committed { at, .. } => Some(at),
             _ => None,
         }
     }
@@ -99,14 +99,14 @@ impl Members {
     }
 }
 
-/// The places of a topic follow each other.
+/// The positions of a topic follow each other.
 pub(super) async fn read(
     broker: &Broker,
     settings: &GroupSettings,
     group: &GroupListing,
     fetches: &Fetches,
-) -> Result<Vec<Place>, StateStoreError> {
-    let mut places = match group.kind {
+) -> Result<Vec<GroupPosition>, StateStoreError> {
+    let mut positions = match group.kind {
         Some(GroupKind::Share) => of_queue(broker, &group.id).await?,
         _ => of_group(broker, group).await?,
     };
@@ -117,60 +117,64 @@ pub(super) async fn read(
             || !fetches.late.is_empty())
     {
         let members = Members::load(broker, settings, group).await?;
-        add_fetches(broker, &mut places, members, key, fetches);
+        add_fetches(broker, &mut positions, members, key, fetches);
     }
-    places.retain(|it| !it.topic.is_internal && broker.ownership().leads(it.log()));
-    Ok(places)
+    positions.retain(|it| !it.topic.is_internal && broker.ownership().leads(it.log()));
+    Ok(positions)
 }
 
-async fn of_group(broker: &Broker, group: &GroupListing) -> Result<Vec<Place>, StateStoreError> {
+async fn of_group(broker: &Broker, group: &GroupListing) -> Result<Vec<GroupPosition>, StateStoreError> {
     let mut rows = offsets_of(broker.env(), &group.id).await?;
     let topics = broker.topics();
-    let mut places = Vec::new();
+    let mut positions = Vec::new();
     rows.retain(|it| it.offset.0 >= 0);
     for rows in rows.chunk_by(|one, other| one.key.topic == other.key.topic) {
         let Some(topic) = topics.with_id(rows[0].key.topic) else { continue };
         let since = uncommitted_since(rows, !group.protocol_type.is_empty());
         let mut rows = rows.iter().peekable();
         for partition in 0..topic.partitions.len() as i32 {
-            let stand = match (rows.next_if(|it| it.key.partition.0 == partition), since) {
-                (Some(row), _) => Stand::Committed { offset: row.offset, at: row.committed_at },
-                (None, Some(since)) => Stand::Uncommitted { since },
+            let kind = match (rows.next_if(|it| it.key.partition.0 == partition), since) {
+                (Some(row), _) => PositionKind::Committed { offset: row.offset, at: row.committed_at },
+                (None, Some(since)) => PositionKind::Uncommitted { since },
                 (None, None) => continue,
             };
-            places.push(Place { topic: topic.clone(), partition, stand });
+            positions.push(GroupPosition { topic: topic.clone(), partition, kind });
         }
     }
     if group.kind.is_some() && !group.has_members {
-        add_positions(broker, &group.id, &mut places).await?;
+        add_start_positions(broker, &group.id, &mut positions).await?;
     }
-    Ok(places)
+    Ok(positions)
 }
 
 /// Adds the positions of a stopped group in the topics that lack its commits, such as one that was created again. They count like commits.
-async fn add_positions(broker: &Broker, group: &str, places: &mut Vec<Place>) -> Result<(), StateStoreError> {
+async fn add_start_positions(
+    broker: &Broker,
+    group: &str,
+    positions: &mut Vec<GroupPosition>,
+) -> Result<(), StateStoreError> {
     let stored = broker.storage().groups().load_group(group).await?;
     // The coordinator reports an unreadable group.
     let stored = stored.and_then(|it| split_interests(&it.row).ok());
     let Some((row, interests)) = stored.filter(|(_, it)| it.has_committed()) else { return Ok(()) };
     let topics = broker.topics();
     let at = row.empty_since.unwrap_or(TimestampMs(0));
-    let committed: HashSet<_> = places.iter().map(|it| it.topic.id).collect();
+    let committed: HashSet<_> = positions.iter().map(|it| it.topic.id).collect();
     for topic in interests.names().filter_map(|it| topics.named(it)).filter(|it| !committed.contains(&it.id))
     {
-        let place = |(partition, offset)| Place {
+        let position = |(partition, offset)| GroupPosition {
             topic: topic.clone(),
             partition,
-            stand: Stand::Committed { offset, at },
+            kind: PositionKind::Committed { offset, at },
         };
-        places.extend(interests.positions_in(topic).map(place));
+        positions.extend(interests.positions_in(topic).map(position));
     }
     Ok(())
 }
 
-async fn of_queue(broker: &Broker, group: &str) -> Result<Vec<Place>, StateStoreError> {
+async fn of_queue(broker: &Broker, group: &str) -> Result<Vec<GroupPosition>, StateStoreError> {
     let all = broker.queues().progress(group).await?;
-    let places = all.into_iter().filter_map(|it| {
+    let positions = all.into_iter().filter_map(|it| {
         let waiting = it.in_backoff.unwrap_or(0);
         let counts = it.outcomes.unwrap_or_default();
         // The oldest job may wait for its next attempt. Otherwise it must be finished, or one hung job would hide among quick ones.
@@ -180,15 +184,15 @@ async fn of_queue(broker: &Broker, group: &str) -> Result<Vec<Place>, StateStore
                 .into_iter()
                 .fold(0, i64::wrapping_sub_unsigned),
         };
-        let stand = Stand::Queue { start: it.start, jobs: it.lag? - waiting, work };
-        Some(Place { topic: it.topic, partition: it.partition, stand })
+        let kind = PositionKind::Queue { start: it.start, jobs: it.lag? - waiting, work };
+        Some(GroupPosition { topic: it.topic, partition: it.partition, kind })
     });
-    Ok(places.collect())
+    Ok(positions.collect())
 }
 
 fn add_fetches(
     broker: &Broker,
-    places: &mut Vec<Place>,
+    positions: &mut Vec<GroupPosition>,
     members: Option<Members>,
     group: GroupKey,
     fetches: &Fetches,
@@ -204,23 +208,24 @@ fn add_fetches(
     let earlier = fetches.earlier.get(&group).into_iter().flatten();
     let follow = |(topic, partition, offset): &FetchPosition| {
         let log = topic.partitions[*partition as usize].id();
-        let positions = &broker.env().fetch_positions;
-        let steady = positions.furthest(log, fetchers, now, &|it| it.steady_time() >= fetches.patience);
-        steady.map_or(Stand::Fetched(*offset), Stand::Fetching)
+        let fetched = &broker.env().fetch_positions;
+        let steady = fetched.furthest(log, fetchers, now, &|it| it.steady_time() >= fetches.steady_time);
+        steady.map_or(PositionKind::Fetched(*offset), PositionKind::Fetching)
     };
-    let stands =
-        late.map(|it| (it, Stand::Fetching(it.2), true)).chain(earlier.map(|it| (it, follow(it), false)));
-    let mut known: HashMap<_, _> = places.iter().enumerate().map(|(at, it)| (it.log().id(), at)).collect();
-    for ((topic, partition, offset), stand, is_late) in stands {
-        let place = Place { topic: topic.clone(), partition: *partition, stand };
-        let at = *known.entry(place.log().id()).or_insert(places.len());
-        match places.get(at).map(|it| it.stand) {
-            None => places.push(place),
-            Some(Stand::Uncommitted { .. }) => places[at] = place,
+    let kinds = late
+        .map(|it| (it, PositionKind::Fetching(it.2), true))
+        .chain(earlier.map(|it| (it, follow(it), false)));
+    let mut known: HashMap<_, _> = positions.iter().enumerate().map(|(at, it)| (it.log().id(), at)).collect();
+    for ((topic, partition, offset), kind, is_late) in kinds {
+        let position = GroupPosition { topic: topic.clone(), partition: *partition, kind };
+        let at = *known.entry(position.log().id()).or_insert(positions.len());
+        match positions.get(at).map(|it| it.kind) {
+            None => positions.push(position),
+            Some(PositionKind::Uncommitted { .. }) => positions[at] = position,
             // The partition has moved on to another member.
-            Some(Stand::Fetching(other)) if is_late && other < *offset => places[at] = place,
+            Some(PositionKind::Fetching(other)) if is_late && other < *offset => positions[at] = position,
             Some(_) => {}
         }
     }
-    places.sort_by_key(|it| it.topic.id);
+    positions.sort_by_key(|it| it.topic.id);
 }

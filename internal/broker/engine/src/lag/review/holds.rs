@@ -16,7 +16,7 @@ use ottla_storage::{
 };
 
 use super::{
-    group_positions::{Members, Place, Stand},
+    group_positions::{GroupPosition, Members, PositionKind},
     reviewer::Reviewer,
 };
 use crate::{
@@ -73,31 +73,33 @@ impl Reviewer<'_> {
     pub(super) async fn hold_records(
         &self,
         group: &GroupListing,
-        places: &[Place],
+        positions: &[GroupPosition],
         holds: &mut DiskHolds,
     ) -> Result<bool, StateStoreError> {
         let env = self.broker.env();
         let topics = self.broker.topics();
         let mut read = HashMap::new();
-        let mut positions = HashMap::new();
+        let mut offsets = HashMap::new();
         let mut fetchers = Vec::new();
         if group.kind == Some(GroupKind::Share) {
             for row in env.storage.groups().shares(&group.id, None).await? {
                 let Some(topic) = topics.with_id(row.key.partition.topic) else { continue };
                 read.insert(topic.id, topic);
-                positions
+                offsets
                     .extend(topic.partition(row.key.partition.partition.0).map(|log| (log.id(), row.start)));
             }
             for (log, start) in self.broker.delivery().open_starts(&group.id).await? {
                 holds.lower(log, start, &group.id);
             }
-        } else if group.has_members || self.had_members_lately(group, places).await? {
-            read.extend(places.iter().map(|it| (it.topic.id, &it.topic)));
-            positions.extend(places.iter().filter_map(|it| Some((it.log().id(), self.position(group, it)?))));
+        } else if group.has_members || self.had_members_lately(group, positions).await? {
+            read.extend(positions.iter().map(|it| (it.topic.id, &it.topic)));
+            offsets.extend(
+                positions.iter().filter_map(|it| Some((it.log().id(), self.held_offset(group, it)?))),
+            );
             if let Some(members) = Members::load(self.broker, &self.settings, group).await? {
                 if let Subscription::Topics(names) = &members.subscription {
                     let recent =
-                        places.iter().filter(|it| it.committed_at().is_some_and(|at| self.is_recent(at)));
+                        positions.iter().filter(|it| it.committed_at().is_some_and(|at| self.is_recent(at)));
                     read = recent.map(|it| (it.topic.id, &it.topic)).collect();
                     read.extend(names.iter().filter_map(|it| topics.named(it)).map(|it| (it.id, it)));
                 }
@@ -109,9 +111,9 @@ impl Reviewer<'_> {
         let now = env.clock.monotonic();
         for log in read.values().filter(|it| !it.is_internal).flat_map(|it| &it.partitions) {
             let fetched = || env.fetch_positions.furthest(log.id(), &fetchers, now, &|_| true);
-            let position = positions.get(&log.id()).copied().or_else(fetched);
-            let position = reader_position(position, None, log.bounds().high_watermark);
-            holds.lower(log.id(), position.unwrap_or(Offset::ZERO), &group.id);
+            let offset = offsets.get(&log.id()).copied().or_else(fetched);
+            let offset = reader_position(offset, None, log.bounds().high_watermark);
+            holds.lower(log.id(), offset.unwrap_or(Offset::ZERO), &group.id);
         }
         Ok(true)
     }
@@ -119,15 +121,15 @@ impl Reviewer<'_> {
     async fn had_members_lately(
         &self,
         group: &GroupListing,
-        places: &[Place],
+        positions: &[GroupPosition],
     ) -> Result<bool, StateStoreError> {
-        if places.is_empty() || group.protocol_type.is_empty() {
+        if positions.is_empty() || group.protocol_type.is_empty() {
             return Ok(false);
         }
         let Some(stored) = self.broker.storage().groups().load_group(&group.id).await? else {
             return Ok(false);
         };
-        let commits = places.iter().filter_map(Place::committed_at);
+        let commits = positions.iter().filter_map(GroupPosition::committed_at);
         // Release 0.6 has not stored the time for KIP-848 groups.
         let left_at = last_member_left_at(&stored.row).or_else(|| commits.max());
         Ok(!stored.members.is_empty() || left_at.is_none_or(|it| self.is_recent(it)))
@@ -138,17 +140,17 @@ impl Reviewer<'_> {
     }
 
     /// A committed position counts from the next record on. Otherwise a transaction's marker would hold its whole segment.
-    fn position(&self, group: &GroupListing, place: &Place) -> Option<Offset> {
-        match place.stand {
-            Stand::Committed { offset, .. } => {
-                let known = self.tracked.get(&PairKey::of_log(&group.id, place.log().id()));
+    fn held_offset(&self, group: &GroupListing, position: &GroupPosition) -> Option<Offset> {
+        match position.kind {
+            PositionKind::Committed { offset, .. } => {
+                let known = self.tracked.get(&PairKey::of_log(&group.id, position.log().id()));
                 let unmoved = known.filter(|it| it.wait.work() == offset.0);
                 Some(unmoved.map_or(offset, |it| offset.max(Offset(it.empty_until))))
             }
-            Stand::Fetching(offset) | Stand::Fetched(offset) | Stand::Queue { start: offset, .. } => {
-                Some(offset)
-            }
-            Stand::Uncommitted { .. } => None,
+            PositionKind::Fetching(offset)
+            | PositionKind::Fetched(offset)
+            | PositionKind::Queue { start: offset, .. } => Some(offset),
+            PositionKind::Uncommitted { .. } => None,
         }
     }
 }

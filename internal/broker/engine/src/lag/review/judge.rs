@@ -12,8 +12,8 @@ use ottla_storage::{
 };
 
 use super::{
-    cases::{Excuse, Judged},
-    group_positions::{Members, Place, Stand},
+    cases::{Judged, LagExplanation},
+    group_positions::{GroupPosition, Members, PositionKind},
     observe::Observed,
     pass::{Facts, Results},
     reviewer::{Reviewer, TRACKED_BYTES, cause_of_deletion},
@@ -36,14 +36,14 @@ impl Reviewer<'_> {
     pub(super) async fn judge_group(
         &mut self,
         group: &GroupListing,
-        places: &[Place],
+        positions: &[GroupPosition],
         is_spared: bool,
         facts: &Facts,
         results: &mut Results,
     ) -> Result<(), StateStoreError> {
         let mut judged = Vec::new();
-        for places in places.chunk_by(|one, other| one.topic.id == other.topic.id) {
-            judged.extend(self.judge_in_topic(group, places, is_spared, facts, results).await?);
+        for positions in positions.chunk_by(|one, other| one.topic.id == other.topic.id) {
+            judged.extend(self.judge_in_topic(group, positions, is_spared, facts, results).await?);
         }
         results.cases.add(&group.id, &judged);
         Ok(())
@@ -52,32 +52,32 @@ impl Reviewer<'_> {
     async fn judge_in_topic(
         &mut self,
         group: &GroupListing,
-        places: &[Place],
+        positions: &[GroupPosition],
         is_spared: bool,
         facts: &Facts,
         results: &mut Results,
     ) -> Result<Option<Judged>, StateStoreError> {
         let env = self.broker.env();
-        let topic = &places[0].topic;
+        let topic = &positions[0].topic;
         let now = facts.now;
-        let habit_key = PairKey::of_topic(&group.id, topic.id);
+        let pause_key = PairKey::of_topic(&group.id, topic.id);
         let limits = self.limits(group, topic, is_spared);
         let mut observed = Vec::new();
         let mut pause_ms = None;
-        for place in places {
-            if let Some((it, pause)) = self.observe(group, place, &limits, facts, results).await {
+        for position in positions {
+            if let Some((it, pause)) = self.observe(group, position, &limits, facts, results).await {
                 observed.push(it);
                 pause_ms = pause_ms.max(pause);
             }
         }
-        let habit = self.follow_habit(habit_key, group, pause_ms, &observed, now);
-        let tolerance_ms = Habit::tolerance_ms(habit, self.patience_ms);
+        let usual_pause = self.follow_usual_pause(pause_key, group, pause_ms, &observed, now);
+        let tolerance_ms = Habit::tolerance_ms(usual_pause, self.stuck_after_ms);
         let old_work = observed.iter().filter_map(|it| it.tracked.wait.old_work(now)).min();
-        let is_excused = self.is_held_back(group, facts);
+        let is_held_back = self.is_held_back(group, facts);
         let is_suspect =
-            |it: &Observed<'_>| it.look.lag() > 0 || it.tracked.wait.verdict() != Verdict::Healthy;
+            |it: &Observed<'_>| it.observation.lag() > 0 || it.tracked.wait.verdict() != Verdict::Healthy;
         let has_waited =
-            |it: &Observed<'_>| it.tracked.wait.age_ms(now) >= limits.patience_ms(self.patience_ms);
+            |it: &Observed<'_>| it.tracked.wait.age_ms(now) >= limits.patience_ms(self.stuck_after_ms);
         let members = match observed.iter().any(|it| is_suspect(it) && has_waited(it)) {
             true => Members::load(self.broker, &self.settings, group).await?,
             false => None,
@@ -85,28 +85,30 @@ impl Reviewer<'_> {
         // The other members of a group may read other topics.
         let runs = members.as_ref().map_or(group.has_members, |it| it.subscription.may_have(&topic.name))
             || self.broker.queues().has_http_workers(&group.id);
-        for Observed { place, tracked, look, .. } in &mut observed {
+        for Observed { position, tracked, observation, .. } in &mut observed {
             old_work.into_iter().for_each(|since| tracked.wait.excuse_behind(since, now));
-            let is_stuck_without_lag = look.lag() == 0 && tracked.wait.verdict() == Verdict::Stuck;
-            if is_excused
-                || (is_stuck_without_lag && runs && self.has_returned(place, *look, members.as_ref()))
+            let is_stuck_without_lag = observation.lag() == 0 && tracked.wait.verdict() == Verdict::Stuck;
+            if is_held_back
+                || (is_stuck_without_lag
+                    && runs
+                    && self.has_returned(position, *observation, members.as_ref()))
             {
-                tracked.wait = Wait::new(*look, 0);
+                tracked.wait = Wait::new(*observation, 0);
             }
-            tracked.wait.judge(*look, tolerance_ms);
+            tracked.wait.judge(*observation, tolerance_ms);
         }
-        let risk = observed.iter().filter_map(|it| self.risk(it, limits, habit, facts)).min();
+        let risk = observed.iter().filter_map(|it| self.risk(it, limits, usual_pause, facts)).min();
         self.record_losses(group, topic, &observed, facts);
         self.keep_history(&observed, results);
 
         let worst = observed.iter().max_by_key(|it| (it.tracked.wait.verdict(), it.tracked.wait.age_ms(now)));
-        let Some(Observed { key, tracked, .. }) = worst.filter(|_| !is_excused) else { return Ok(None) };
+        let Some(Observed { key, tracked, .. }) = worst.filter(|_| !is_held_back) else { return Ok(None) };
         let verdict = tracked.wait.verdict();
         let waited_ms = tracked.wait.age_ms(now);
         if verdict != Verdict::Healthy {
             results.faults.insert(*key, *tracked);
         }
-        let has_lost = env.notebook.pages().has_lost(&group.id, topic.id, env.clock.wall().0);
+        let has_lost = env.consumer_history.contents().has_lost(&group.id, topic.id, env.clock.wall().0);
         Ok(Some(Judged {
             topic: topic.name.clone(),
             verdict,
@@ -114,26 +116,28 @@ impl Reviewer<'_> {
             is_stopped: verdict == Verdict::Stuck
                 && !runs
                 && tracked.wait.still_ms(now) > tolerance_ms + WARNING_MS,
-            records: observed.iter().map(|it| it.look.lag()).fold(0, i64::saturating_add),
+            records: observed.iter().map(|it| it.observation.lag()).fold(0, i64::saturating_add),
             is_partial: !topic.partitions.iter().all(|log| env.ownership.leads(log)),
             waited_ms,
             risk: risk.filter(|_| has_lost != Some(true)),
-            excuse: self.excuse(&observed, habit, runs, now).filter(|_| has_lost == Some(false)),
+            explanation: self
+                .explain_lag(&observed, usual_pause, runs, now)
+                .filter(|_| has_lost == Some(false)),
         }))
     }
 
     /// Whether consumers wait for new records. They commit nothing until one arrives.
-    fn has_returned(&self, place: &Place, look: Look, members: Option<&Members>) -> bool {
+    fn has_returned(&self, position: &GroupPosition, observation: Look, members: Option<&Members>) -> bool {
         let now = self.broker.clock().monotonic();
-        let positions = &self.broker.env().fetch_positions;
+        let fetches = &self.broker.env().fetch_positions;
         let is_recent = &|it: &Position| now <= it.fetched_at + FETCH_PAUSE_MAX;
         let reached =
-            members.and_then(|it| positions.furthest(place.log().id(), &it.fetchers, now, is_recent));
-        matches!(place.stand, Stand::Queue { .. })
-            || reached.is_some_and(|it| gaps_of(&**place.log()).rank(it.0) >= look.end)
+            members.and_then(|it| fetches.furthest(position.log().id(), &it.fetchers, now, is_recent));
+        matches!(position.kind, PositionKind::Queue { .. })
+            || reached.is_some_and(|it| gaps_of(&**position.log()).rank(it.0) >= observation.end)
     }
 
-    fn follow_habit(
+    fn follow_usual_pause(
         &mut self,
         key: PairKey,
         group: &GroupListing,
@@ -141,20 +145,21 @@ impl Reviewer<'_> {
         observed: &[Observed<'_>],
         now: i64,
     ) -> Option<Habit> {
-        let notebook = &self.broker.env().notebook;
-        let known = notebook.pages().habits.get(&key).copied();
-        let habit = pause_ms.map(|pause_ms| Habit::after_return(known, pause_ms, now)).or(known)?;
-        if Some(habit) != known {
-            notebook.change(Change::Habit(key, Some(habit)));
+        let history = &self.broker.env().consumer_history;
+        let known = history.contents().usual_pauses.get(&key).copied();
+        let usual_pause = pause_ms.map(|pause_ms| Habit::after_return(known, pause_ms, now)).or(known)?;
+        if Some(usual_pause) != known {
+            history.change(Change::UsualPause(key, Some(usual_pause)));
         }
-        let pauses =
-            observed.iter().any(|it| it.look.lag() > 0 && it.tracked.wait.age_ms(now) >= self.patience_ms);
+        let pauses = observed
+            .iter()
+            .any(|it| it.observation.lag() > 0 && it.tracked.wait.age_ms(now) >= self.stuck_after_ms);
         if group.has_members && !pauses && pause_ms.is_none() {
             self.running_since.entry(key).or_insert(now);
         } else {
             self.running_since.remove(&key);
         }
-        Some(habit)
+        Some(usual_pause)
     }
 
     /// Whether the broker itself keeps jobs from a queue. That has a condition of its own.
@@ -184,81 +189,97 @@ impl Reviewer<'_> {
         }
     }
 
-    fn risk(&self, it: &Observed<'_>, limits: Limits, habit: Option<Habit>, facts: &Facts) -> Option<Risk> {
-        let Observed { place, bounds, tracked, look, .. } = it;
-        if look.lag() == 0 {
+    fn risk(
+        &self,
+        it: &Observed<'_>,
+        limits: Limits,
+        usual_pause: Option<Habit>,
+        facts: &Facts,
+    ) -> Option<Risk> {
+        let Observed { position, bounds, tracked, observation, .. } = it;
+        if observation.lag() == 0 {
             return None;
         }
-        let size = place.log().size();
+        let size = position.log().size();
         let offsets =
-            records_in(&**place.log(), bounds.log_start..bounds.high_watermark).max(1).unsigned_abs();
+            records_in(&**position.log(), bounds.log_start..bounds.high_watermark).max(1).unsigned_abs();
         let backlog = Backlog {
             age_ms: self.age_ms(tracked.timestamp),
             least_age_ms: tracked.least_age_ms,
-            bytes: (u128::from(size) * look.lag() as u128 / u128::from(offsets)) as u64,
+            bytes: (u128::from(size) * observation.lag() as u128 / u128::from(offsets)) as u64,
         };
-        let disk_bytes = limits.disk_bytes.filter(|_| facts.crowding.contains(&place.topic.id)).map(|_| size);
-        Limits { disk_bytes, ..limits }.risk(&tracked.wait, *look, backlog, habit, self.patience_ms)
+        let disk_bytes =
+            limits.disk_bytes.filter(|_| facts.crowding.contains(&position.topic.id)).map(|_| size);
+        Limits { disk_bytes, ..limits }.risk(
+            &tracked.wait,
+            *observation,
+            backlog,
+            usual_pause,
+            self.stuck_after_ms,
+        )
     }
 
-    /// Says why a lag is harmless, if a single look at its size would call it a fault.
-    fn excuse(
+    /// Says why a lag is harmless, if its size alone would suggest a fault.
+    fn explain_lag(
         &self,
         observed: &[Observed<'_>],
-        habit: Option<Habit>,
+        usual_pause: Option<Habit>,
         runs: bool,
         now: i64,
-    ) -> Option<Excuse> {
-        let shown_lag = |it: &Observed<'_>| match it.place.stand {
-            Stand::Committed { offset, .. } => {
+    ) -> Option<LagExplanation> {
+        let shown_lag = |it: &Observed<'_>| match it.position.kind {
+            PositionKind::Committed { offset, .. } => {
                 let log = it.bounds.log_start.0..it.bounds.high_watermark.0;
-                records_behind(offset.0, log, &gaps_of(&**it.place.log()))
+                records_behind(offset.0, log, &gaps_of(&**it.position.log()))
             }
-            Stand::Queue { jobs, .. } => jobs,
-            Stand::Fetching(_) | Stand::Fetched(_) | Stand::Uncommitted { .. } => 0,
+            PositionKind::Queue { jobs, .. } => jobs,
+            PositionKind::Fetching(_) | PositionKind::Fetched(_) | PositionKind::Uncommitted { .. } => 0,
         };
-        let looks_wrong = observed.iter().map(shown_lag).fold(0, i64::saturating_add) > LAG_MAX
-            || observed.iter().any(|it| match it.place.stand {
-                Stand::Committed { offset, .. } => offset < it.bounds.log_start,
-                Stand::Queue { jobs, .. } => jobs > 0 && !runs,
-                Stand::Fetching(_) | Stand::Fetched(_) | Stand::Uncommitted { .. } => false,
+        let seems_wrong = observed.iter().map(shown_lag).fold(0, i64::saturating_add) > LAG_MAX
+            || observed.iter().any(|it| match it.position.kind {
+                PositionKind::Committed { offset, .. } => offset < it.bounds.log_start,
+                PositionKind::Queue { jobs, .. } => jobs > 0 && !runs,
+                PositionKind::Fetching(_) | PositionKind::Fetched(_) | PositionKind::Uncommitted { .. } => {
+                    false
+                }
             });
-        let mut waiting = observed.iter().filter(|it| it.look.lag() > 0).peekable();
+        let mut waiting = observed.iter().filter(|it| it.observation.lag() > 0).peekable();
         if waiting.peek().is_some() {
             let keeps_up = runs && waiting.any(|it| it.tracked.wait.has_moved());
-            let excuse = habit.and_then(Habit::usual_ms).map(Excuse::Pauses).filter(|_| !keeps_up);
-            return excuse.or(keeps_up.then_some(Excuse::KeepsUp)).filter(|_| looks_wrong);
+            let explanation =
+                usual_pause.and_then(Habit::usual_ms).map(LagExplanation::Pauses).filter(|_| !keeps_up);
+            return explanation.or(keeps_up.then_some(LagExplanation::KeepsUp)).filter(|_| seems_wrong);
         }
         let is_blocked = |it: &&Observed<'_>| {
             it.bounds.last_stable < it.bounds.high_watermark
-                && (looks_wrong || it.tracked.wait.idle_ms(now) >= self.patience_ms)
+                && (seems_wrong || it.tracked.wait.idle_ms(now) >= self.stuck_after_ms)
         };
         let open = observed
             .iter()
             .filter(is_blocked)
-            .find_map(|it| it.place.log().open_transactions().into_iter().min_by_key(|it| it.first));
+            .find_map(|it| it.position.log().open_transactions().into_iter().min_by_key(|it| it.first));
         match open.map(|it| it.producer.id) {
             Some(producer) => {
-                Some(Excuse::Transaction(producer, self.broker.transactions().id_of_open(producer)))
+                Some(LagExplanation::Transaction(producer, self.broker.transactions().id_of_open(producer)))
             }
-            None => looks_wrong.then_some(Excuse::NothingToRead),
+            None => seems_wrong.then_some(LagExplanation::NothingToRead),
         }
     }
 
     fn record_losses(&self, group: &GroupListing, topic: &Topic, observed: &[Observed<'_>], facts: &Facts) {
         let mut by_cause = BTreeMap::<LossCause, u64>::new();
         for it in observed.iter().filter(|it| it.lost > 0) {
-            let log = it.place.log();
+            let log = it.position.log();
             if let Some(cause) = cause_of_deletion(&**log, facts.deleted[&log.id()].1) {
                 *by_cause.entry(cause).or_default() += it.lost;
             }
         }
         let skipped = Count { records: observed.iter().map(|it| it.skipped).sum(), is_partial: false };
         losses::record(self.broker.env(), Some(&group.id), topic, LossCause::Skip, skipped, i64::MAX);
-        let committed_at = observed.iter().map(|it| match it.place.stand {
-            Stand::Committed { at, .. } => at.0,
-            Stand::Fetching(_) => i64::MAX,
-            Stand::Fetched(_) | Stand::Uncommitted { .. } | Stand::Queue { .. } => 0,
+        let committed_at = observed.iter().map(|it| match it.position.kind {
+            PositionKind::Committed { at, .. } => at.0,
+            PositionKind::Fetching(_) => i64::MAX,
+            PositionKind::Fetched(_) | PositionKind::Uncommitted { .. } | PositionKind::Queue { .. } => 0,
         });
         let committed_at = committed_at.max().unwrap_or(0);
         for (cause, records) in by_cause {
@@ -275,18 +296,18 @@ impl Reviewer<'_> {
 
     fn keep_history(&mut self, observed: &[Observed<'_>], results: &mut Results) {
         let len_max = self.broker.env().reviews.bytes_max / 4 * 3 / TRACKED_BYTES;
-        for Observed { place, key, bounds, tracked, look, .. } in observed {
-            let is_done = (0..).contains(&look.work) && look.work >= bounds.high_watermark.0;
-            let is_idle_queue = matches!(place.stand, Stand::Queue { jobs: ..=0, .. });
+        for Observed { position, key, bounds, tracked, observation, .. } in observed {
+            let is_done = (0..).contains(&observation.work) && observation.work >= bounds.high_watermark.0;
+            let is_idle_queue = matches!(position.kind, PositionKind::Queue { jobs: ..=0, .. });
             if (is_done || is_idle_queue) && tracked.wait.verdict() == Verdict::Healthy {
                 continue;
             }
-            results.has_backlog |= look.lag() > 0;
+            results.has_backlog |= observation.lag() > 0;
             if self.tracked.len() < len_max || self.tracked.contains_key(key) {
                 self.tracked.insert(*key, *tracked);
                 results.seen.insert(*key);
             } else {
-                results.cases.is_incomplete |= look.lag() > 0;
+                results.cases.is_incomplete |= observation.lag() > 0;
             }
         }
     }

@@ -19,7 +19,7 @@ const RETURN_TIME: Duration = Duration::from_secs(60);
 
 impl Reviewer<'_> {
     /// The group of a member has gone back, even if another member has got the partition.
-    pub(super) async fn excuse_late_members(
+    pub(super) async fn clear_late_starts(
         &self,
         group: &GroupListing,
         facts: &Facts,
@@ -42,7 +42,7 @@ impl Reviewer<'_> {
         Ok(())
     }
 
-    /// Call it after all groups have excused their members.
+    /// Call it after the late starts of all members are cleared.
     pub(super) fn record_late_starts(&self, topics: &Topics, facts: &Facts) {
         let env = self.broker.env();
         let now = self.broker.clock().monotonic();

@@ -5,13 +5,13 @@
 //! | `reviewer` | one pass over all groups |
 //! | `pass` | the facts that it reads, and its results |
 //! | `group_positions` | where a group stands in the partitions that this broker leads |
-//! | `observe` | looks at a group in one partition, and counts what it has lost there |
+//! | `observe` | observes a group in one partition, and counts what it has lost there |
 //! | `judge` | applies the rules to a group in one topic, and records its losses |
 //! | `late_starts` | reports the clients that skip the first records of a topic that was created again |
 //! | `holds` | the records that the disk limit must spare |
 //! | `cases` | the conditions that follow |
 //!
-//! In a cluster, each broker reviews its own partitions. The notebook keeps the results across restarts and takeovers.
+//! In a cluster, each broker reviews its own partitions. The consumer history keeps the results across restarts and takeovers.
 //!
 //! Invariant: a consumer learns that its records are gone only after a review has counted them. Otherwise it could commit a later
 //! offset first, and nothing would show the loss. If the review takes too long, the consumer goes on.
@@ -37,7 +37,7 @@ use tokio::time::timeout;
 use self::reviewer::Reviewer;
 use crate::{
     Broker,
-    consumers::{history::GroupKey, review_state::COUNT_PATIENCE, start_positions::Consumer},
+    consumers::{history::GroupKey, review_state::REVIEW_TIMEOUT, start_positions::Consumer},
     groups::GroupSettings,
     records::follower_reads,
     topics::losses,
@@ -132,7 +132,7 @@ pub async fn count_losses_first(broker: &Broker, log: &Arc<dyn Log>) {
     env.reviews.request();
     env.timer.review_due.notify_one();
     let waiting = results.wait_for(|is_working| !is_working || log.is_deleted() || is_counted());
-    if Box::pin(timeout(COUNT_PATIENCE, waiting)).await.is_err() {
+    if Box::pin(timeout(REVIEW_TIMEOUT, waiting)).await.is_err() {
         // No other request waits for this review.
         env.reviews.is_working.send_replace(false);
     }

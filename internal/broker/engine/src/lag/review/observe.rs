@@ -1,4 +1,4 @@
-//! Looks at a group in one partition: what waits for it, since when, and what it has lost or skipped since the last review.
+//! Observes a group in one partition: what waits for it, since when, and what it has lost or skipped since the last review.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use ottla_storage::{GroupListing, LogBounds, deletion_notes, gaps::gaps_of};
 use tokio::time::timeout;
 
 use super::{
-    group_positions::{Members, Place, Stand},
+    group_positions::{GroupPosition, Members, PositionKind},
     pass::{Facts, Results},
     reviewer::Reviewer,
 };
@@ -20,19 +20,19 @@ use crate::{
 
 /// The most searches for the oldest unread record in one review, and the time for each. The next review does the others.
 const READS_MAX: usize = 2000;
-const READ_PATIENCE: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// A group that has committed within this time needs no such search, because it will probably move on.
 const IDLE_MS_MIN: i64 = 10_000;
-/// A member that has left before it was stuck may be in a loop of crashes. The broker waits for it for this many times its patience.
+/// A member that has left before it was stuck may be in a loop of crashes. The broker waits for it for this many times `alert.group.stuck.ms`.
 const ABSENCES_MAX: i64 = 3;
 
 /// A group in a partition, after an observation.
 pub(super) struct Observed<'a> {
-    pub(super) place: &'a Place,
+    pub(super) position: &'a GroupPosition,
     pub(super) key: PairKey,
     pub(super) bounds: LogBounds,
     pub(super) tracked: Tracked,
-    pub(super) look: Look,
+    pub(super) observation: Look,
     pub(super) lost: u64,
     pub(super) skipped: u64,
 }
@@ -42,12 +42,12 @@ impl Reviewer<'_> {
     pub(super) async fn observe<'p>(
         &self,
         group: &GroupListing,
-        place: &'p Place,
+        position: &'p GroupPosition,
         limits: &Limits,
         facts: &Facts,
         results: &mut Results,
     ) -> Option<(Observed<'p>, Option<i64>)> {
-        let log = place.log();
+        let log = position.log();
         let now = facts.now;
         let key = PairKey::of_log(&group.id, log.id());
         let bounds = log.bounds();
@@ -55,39 +55,41 @@ impl Reviewer<'_> {
             .tracked
             .get(&key)
             .copied()
-            .or_else(|| self.broker.env().notebook.pages().faults.get(&key).copied());
+            .or_else(|| self.broker.env().consumer_history.contents().faults.get(&key).copied());
         let end = bounds.last_stable.0;
         let gaps = gaps_of(&**log);
-        let (work, offset, idle_ms) = match place.stand {
-            Stand::Committed { offset, at } => (offset.0, offset.0, self.broker.clock().wall().0 - at.0),
-            Stand::Fetched(_) if known?.wait.verdict() == Verdict::Healthy => {
+        let (work, offset, idle_ms) = match position.kind {
+            PositionKind::Committed { offset, at } => {
+                (offset.0, offset.0, self.broker.clock().wall().0 - at.0)
+            }
+            PositionKind::Fetched(_) if known?.wait.verdict() == Verdict::Healthy => {
                 self.await_member(key, &known?, now, results);
                 return None;
             }
-            Stand::Fetching(offset) | Stand::Fetched(offset) => (offset.0, offset.0, 0),
-            Stand::Uncommitted { since } => match known.filter(|it| it.wait.work() == -1) {
+            PositionKind::Fetching(offset) | PositionKind::Fetched(offset) => (offset.0, offset.0, 0),
+            PositionKind::Uncommitted { since } => match known.filter(|it| it.wait.work() == -1) {
                 Some(known) => (-1, known.empty_until, 0),
                 None => (-1, search(results, first_after(log, since)).await??.0, 0),
             },
-            Stand::Queue { start, work, .. } => (work, start.0, 0),
+            PositionKind::Queue { start, work, .. } => (work, start.0, 0),
         };
         let unmoved = known.filter(|it| it.wait.work() == work && it.empty_until >= offset);
         let (mut empty_until, mut timestamp) =
             unmoved.map_or((offset, None), |it| (it.empty_until, it.timestamp));
-        let lost = lost_records(place, empty_until, timestamp.is_some(), facts, results);
+        let lost = lost_records(position, empty_until, timestamp.is_some(), facts, results);
         if let Some(ends) = &mut results.read_ends {
-            let read_end = if matches!(place.stand, Stand::Uncommitted { .. }) {
+            let read_end = if matches!(position.kind, PositionKind::Uncommitted { .. }) {
                 Offset::ZERO
             } else {
                 Offset(empty_until)
             };
             ends.entry(log.id()).and_modify(|it| *it = read_end.min(*it)).or_insert(read_end);
         }
-        let basis = match place.stand {
-            Stand::Committed { offset, .. } if offset < bounds.log_start => Basis::Nothing,
-            Stand::Committed { .. } | Stand::Queue { .. } => Basis::Commit,
-            Stand::Uncommitted { .. } => Basis::Nothing,
-            Stand::Fetching(_) | Stand::Fetched(_) => Basis::Fetch,
+        let basis = match position.kind {
+            PositionKind::Committed { offset, .. } if offset < bounds.log_start => Basis::Nothing,
+            PositionKind::Committed { .. } | PositionKind::Queue { .. } => Basis::Commit,
+            PositionKind::Uncommitted { .. } => Basis::Nothing,
+            PositionKind::Fetching(_) | PositionKind::Fetched(_) => Basis::Fetch,
         };
         results.exposed.extend((basis == Basis::Nothing).then(|| log.id()));
         results.logs_of_members.extend((basis == Basis::Fetch).then(|| log.id()));
@@ -105,24 +107,24 @@ impl Reviewer<'_> {
         if let Some(known) = known.filter(|it| it.basis == Basis::Nothing) {
             let from = known.empty_until.max(counted);
             if let Some(to) =
-                self.skipped_to(group, place, from, (known.wait.work() != work).then_some(work)).await
+                self.skipped_to(group, position, from, (known.wait.work() != work).then_some(work)).await
             {
                 skipped = gaps.records(from..to).unsigned_abs();
                 empty_until = empty_until.max(to);
                 timestamp = None;
             }
         }
-        // A look numbers the records without the gaps.
-        let look_from = |empty_until: i64| {
-            let position = match place.stand {
-                Stand::Queue { jobs, .. } => gaps.rank(bounds.high_watermark.0) - jobs,
+        // An observation numbers the records without the gaps.
+        let observation_from = |empty_until: i64| {
+            let rank = match position.kind {
+                PositionKind::Queue { jobs, .. } => gaps.rank(bounds.high_watermark.0) - jobs,
                 _ => 0,
             };
-            let position = position.max(gaps.rank(empty_until.max(bounds.log_start.0)));
-            Look { work, position, end: gaps.rank(end), at: now }
+            let rank = rank.max(gaps.rank(empty_until.max(bounds.log_start.0)));
+            Look { work, position: rank, end: gaps.rank(end), at: now }
         };
         let is_old = known.is_some_and(|it| {
-            it.wait.has_waited(look_from(empty_until), limits.patience_ms(self.patience_ms))
+            it.wait.has_waited(observation_from(empty_until), limits.patience_ms(self.stuck_after_ms))
         });
         if timestamp.is_none()
             && (bounds.log_start.0..end).contains(&empty_until)
@@ -136,20 +138,20 @@ impl Reviewer<'_> {
                 None => {}
             }
         }
-        let look = look_from(empty_until);
-        let mut wait = known.map_or_else(|| Wait::new(look, idle_ms), |it| it.wait);
-        let pause_ms = wait.observe(look, self.patience_ms);
+        let observation = observation_from(empty_until);
+        let mut wait = known.map_or_else(|| Wait::new(observation, idle_ms), |it| it.wait);
+        let pause_ms = wait.observe(observation, self.stuck_after_ms);
         let ages = [known.and_then(|it| it.least_age_ms), self.age_ms(timestamp)];
-        let least_age_ms = ages.into_iter().flatten().min().filter(|_| look.lag() > 0);
+        let least_age_ms = ages.into_iter().flatten().min().filter(|_| observation.lag() > 0);
         let tracked = Tracked { wait, empty_until, timestamp, least_age_ms, basis };
-        Some((Observed { place, key, bounds, tracked, look, lost, skipped }, pause_ms))
+        Some((Observed { position, key, bounds, tracked, observation, lost, skipped }, pause_ms))
     }
 
     /// Keeps the history of a member that has left before it was stuck.
     pub(super) fn await_member(&self, key: PairKey, known: &Tracked, now: i64, results: &mut Results) {
         if known.basis == Basis::Fetch
             && known.wait.verdict() == Verdict::Healthy
-            && known.wait.still_ms(now) < ABSENCES_MAX.saturating_mul(self.patience_ms)
+            && known.wait.still_ms(now) < ABSENCES_MAX.saturating_mul(self.stuck_after_ms)
         {
             results.seen.insert(key);
             results.logs_of_members.insert(key.log());
@@ -160,11 +162,11 @@ impl Reviewer<'_> {
     async fn skipped_to(
         &self,
         group: &GroupListing,
-        place: &Place,
+        position: &GroupPosition,
         from: i64,
         new_commit: Option<i64>,
     ) -> Option<i64> {
-        let mut skips = self.broker.env().fetch_positions.skips(place.log().id());
+        let mut skips = self.broker.env().fetch_positions.skips(position.log().id());
         skips.retain(|it| it.to.0 > from && new_commit.is_none_or(|commit| commit >= it.to.0));
         if skips.is_empty() {
             return None;
@@ -175,7 +177,7 @@ impl Reviewer<'_> {
             members.as_ref().map_or(new_commit.is_some(), |it| it.fetchers.contains(&skip.fetcher))
         });
         let to = skips.iter().map(|it| it.to.0).min()?;
-        let Place { topic, partition, .. } = place;
+        let GroupPosition { topic, partition, .. } = position;
         tracing::info!(
             "group {} has skipped from offset {from} to {to} in {}-{partition}",
             quoted(&group.id),
@@ -194,7 +196,7 @@ async fn search<T>(results: &mut Results, search: impl Future<Output = T>) -> Op
     if results.reads >= READS_MAX {
         return None;
     }
-    let found = timeout(READ_PATIENCE, search).await.ok();
+    let found = timeout(READ_TIMEOUT, search).await.ok();
     // One slow log must not delay the other groups again and again.
     results.reads += if found.is_some() { 1 } else { READS_MAX / 4 };
     found
@@ -202,18 +204,20 @@ async fn search<T>(results: &mut Results, search: impl Future<Output = T>) -> Op
 
 /// How many records a group has lost since the last review. It had nothing to read before `first`. A queue counts its losses itself.
 fn lost_records(
-    place: &Place,
+    position: &GroupPosition,
     first: i64,
     is_first_readable: bool,
     facts: &Facts,
     results: &mut Results,
 ) -> u64 {
-    let log = place.log();
+    let log = position.log();
     let Some((counted, start)) = facts.deleted.get(&log.id()).copied() else { return 0 };
-    let offset = match place.stand {
-        Stand::Committed { offset, .. } | Stand::Fetching(offset) | Stand::Fetched(offset) => offset.0,
-        Stand::Uncommitted { .. } => first,
-        Stand::Queue { .. } => return 0,
+    let offset = match position.kind {
+        PositionKind::Committed { offset, .. }
+        | PositionKind::Fetching(offset)
+        | PositionKind::Fetched(offset) => offset.0,
+        PositionKind::Uncommitted { .. } => first,
+        PositionKind::Queue { .. } => return 0,
     };
     if offset < start.0 {
         results.overtaken.insert(log.id());

@@ -26,17 +26,17 @@ use crate::{
         stored_groups::StoredGroups,
     },
     groups::GroupSettings,
-    metadata::internal_topics::MARK_PREFIX,
+    metadata::internal_topics::RESEND_GROUP_PREFIX,
     services::periodic,
     settings::Value,
     topics::losses::{self, Count},
 };
 
-const PATIENCE_SETTING: &str = "alert.group.stuck.ms";
-const PATIENCE_MS: i64 = 300_000;
+const STUCK_SETTING: &str = "alert.group.stuck.ms";
+const STUCK_AFTER_MS: i64 = 300_000;
 /// Each group and each of its partitions makes the time between two reviews this much longer. So reviews take about 1 % of a core.
 const TIME_PER_GROUP: Duration = Duration::from_millis(10);
-const TIME_PER_PLACE: Duration = Duration::from_micros(500);
+const TIME_PER_PARTITION: Duration = Duration::from_micros(500);
 /// How many groups are read together. An id can have 32 KiB.
 const GROUP_PAGE: usize = 32;
 /// About how much memory the history of a group in a partition takes.
@@ -47,11 +47,11 @@ const DELETION_MS_MAX: i64 = 60_000;
 pub(super) struct Reviewer<'a> {
     pub(super) broker: &'a Broker,
     pub(super) settings: GroupSettings,
-    pub(super) patience_ms: i64,
+    pub(super) stuck_after_ms: i64,
     /// The date at which the monotonic clock began. The rules use a time that never jumps, but that other brokers can compare.
     origin_ms: i64,
     pub(super) tracked: HashMap<PairKey, Tracked>,
-    /// Since when each group with a habit has run without a pause.
+    /// Since when each group with a usual pause has run without a pause.
     pub(super) running_since: HashMap<PairKey, i64>,
     /// The logs in which the last review has judged a member by its fetches. Their positions stay.
     logs_of_members: HashSet<LogId>,
@@ -66,11 +66,11 @@ pub(super) struct Reviewer<'a> {
 impl<'a> Reviewer<'a> {
     pub(super) fn new(broker: &'a Broker, settings: GroupSettings) -> Self {
         let clock = broker.clock();
-        let given = broker.settings().given(PATIENCE_SETTING).cloned();
+        let given = broker.settings().given(STUCK_SETTING).cloned();
         Self {
             broker,
             settings,
-            patience_ms: if let Some(Value::Number(ms)) = given { ms } else { PATIENCE_MS },
+            stuck_after_ms: if let Some(Value::Number(ms)) = given { ms } else { STUCK_AFTER_MS },
             origin_ms: clock.wall().0 - clock.monotonic().as_millis() as i64,
             tracked: HashMap::new(),
             running_since: HashMap::new(),
@@ -107,7 +107,7 @@ impl<'a> Reviewer<'a> {
         self.rested_at = began + results.cost;
         // The timer is not exact, and must not miss a turn.
         let earliest = began + results.cost.max(self.interval() / 2);
-        let idle = Duration::from_millis(self.patience_ms as u64).min(periodic::IDLE_CONSUMER_REVIEW);
+        let idle = Duration::from_millis(self.stuck_after_ms as u64).min(periodic::IDLE_CONSUMER_REVIEW);
         let is_idle = outcome.is_ok() && !results.has_backlog;
         self.next = (earliest, if is_idle { earliest.max(began + idle) } else { earliest });
         match &outcome {
@@ -120,7 +120,7 @@ impl<'a> Reviewer<'a> {
             }
         }
         // The changes stay pending if the store cannot take them, and its failure has a condition of its own.
-        let _ = env.notebook.synchronize().await;
+        let _ = env.consumer_history.synchronize().await;
         losses::publish(env, &self.broker.topics());
         outcome.is_ok()
     }
@@ -132,17 +132,17 @@ impl<'a> Reviewer<'a> {
     }
 
     fn interval(&self) -> Duration {
-        periodic::consumer_review(self.patience_ms)
+        periodic::consumer_review(self.stuck_after_ms)
     }
 
     async fn review_groups(&mut self, now: i64, results: &mut Results) -> Result<Facts, StateStoreError> {
         let broker = self.broker;
         self.bounds = self.bounds_checksum();
         // Another broker may have counted a loss, or stored a fault, before it handed over a partition.
-        let _ = broker.env().notebook.synchronize().await;
+        let _ = broker.env().consumer_history.synchronize().await;
         let topics = broker.topics();
         let stalled = broker.queues.stalled_groups();
-        let is_first_count = broker.env().notebook.pages().has_no_losses();
+        let is_first_count = broker.env().consumer_history.contents().has_no_losses();
         let mut facts = Facts { now, stalled, is_first_count, ..Facts::default() };
         self.inspect_logs(&topics, &mut facts, results);
         let fetches = self.fetches(&topics);
@@ -152,19 +152,19 @@ impl<'a> Reviewer<'a> {
         let mut holds = broker.settings().retention_disk_percent.map(|_| DiskHolds::default());
         let mut stored_groups = StoredGroups::all(broker.storage().groups(), GROUP_PAGE);
         while let Some(mut page) = stored_groups.next_page().await? {
-            page.retain(|it| !it.id.starts_with(MARK_PREFIX));
+            page.retain(|it| !it.id.starts_with(RESEND_GROUP_PREFIX));
             let reading = Vec::from_iter(
                 page.iter().map(|it| group_positions::read(broker, &self.settings, it, &fetches)),
             );
-            for (group, places) in page.iter().zip(join_all(reading).await) {
-                let places = places?;
-                results.cost += TIME_PER_GROUP + TIME_PER_PLACE * places.len() as u32;
-                self.excuse_late_members(group, &facts).await?;
+            for (group, positions) in page.iter().zip(join_all(reading).await) {
+                let positions = positions?;
+                results.cost += TIME_PER_GROUP + TIME_PER_PARTITION * positions.len() as u32;
+                self.clear_late_starts(group, &facts).await?;
                 let is_spared = match &mut holds {
-                    Some(holds) => self.hold_records(group, &places, holds).await?,
+                    Some(holds) => self.hold_records(group, &positions, holds).await?,
                     None => false,
                 };
-                self.judge_group(group, &places, is_spared, &facts, results).await?;
+                self.judge_group(group, &positions, is_spared, &facts, results).await?;
                 unlisted.remove(&GroupKey::of(&group.id));
             }
         }
@@ -208,7 +208,7 @@ impl<'a> Reviewer<'a> {
         }
         let Some(percent) = settings.retention_disk_percent else { return };
         results.read_ends = Some(HashMap::new());
-        let Some(disk) = self.broker.monitor().disk_use().map(|it| it.dir) else { return };
+        let Some(disk) = self.broker.condition_checks().disk_use().map(|it| it.dir) else { return };
         if disk.total_bytes.saturating_sub(disk.free_bytes)
             >= disk.total_bytes / 100 * u64::from(percent) / 4 * 3
         {
@@ -225,8 +225,8 @@ impl<'a> Reviewer<'a> {
         let env = self.broker.env();
         let now = self.broker.clock().monotonic();
         let mut fetches =
-            Fetches { patience: Duration::from_millis(self.patience_ms as u64), ..Fetches::default() };
-        let earlier: HashMap<_, _> = (env.notebook.pages().faults.iter().chain(&self.tracked))
+            Fetches { steady_time: Duration::from_millis(self.stuck_after_ms as u64), ..Fetches::default() };
+        let earlier: HashMap<_, _> = (env.consumer_history.contents().faults.iter().chain(&self.tracked))
             .filter(|(_, it)| it.basis == Basis::Fetch)
             .map(|(key, it)| (*key, Offset(it.wait.work())))
             .collect();
@@ -265,7 +265,8 @@ impl<'a> Reviewer<'a> {
             }
             self.logs_of_members.contains(log)
                 || position.has_late_start()
-                || idle_ms < if late.is_some() || is_crowded { self.patience_ms.min(DAY_MS) } else { DAY_MS }
+                || idle_ms
+                    < if late.is_some() || is_crowded { self.stuck_after_ms.min(DAY_MS) } else { DAY_MS }
         });
         fetches
     }
@@ -287,42 +288,44 @@ impl<'a> Reviewer<'a> {
                 deletion_notes(&**log).set_read_end(ends.get(&log.id()).copied().unwrap_or(Offset::ZERO));
             }
         }
-        self.changes(facts, &results, &topics).into_iter().for_each(|change| env.notebook.change(change));
+        self.changes(facts, &results, &topics)
+            .into_iter()
+            .for_each(|change| env.consumer_history.change(change));
         *env.reviews.counted.lock() = facts.deleted.iter().map(|(log, (_, start))| (*log, *start)).collect();
         mem::take(&mut results.cases).publish(&env.conditions);
     }
 
-    /// Brings the notebook's entries about this broker's logs up to date, and removes those that are too old.
+    /// Brings the consumer history's entries about this broker's logs up to date, and removes those that are too old.
     fn changes(&mut self, facts: &Facts, results: &Results, topics: &Topics) -> Vec<Change> {
-        let pages = self.broker.env().notebook.pages();
+        let contents = self.broker.env().consumer_history.contents();
         let wall = self.broker.clock().wall().0;
         let mut changes = Vec::new();
         for log in &results.overtaken {
             let start = facts.deleted.get(log).map(|(_, start)| start.0);
             changes.extend(
-                (pages.counted.get(&log.0) != start.as_ref()).then_some(Change::Counted(log.0, start)),
+                (contents.counted.get(&log.0) != start.as_ref()).then_some(Change::Counted(log.0, start)),
             );
         }
         let is_unused = |log: &&u64| {
             !results.foreign.contains(&LogId(**log)) && !results.overtaken.contains(&LogId(**log))
         };
-        changes.extend(pages.counted.keys().filter(is_unused).map(|log| Change::Counted(*log, None)));
+        changes.extend(contents.counted.keys().filter(is_unused).map(|log| Change::Counted(*log, None)));
         for (key, tracked) in &results.faults {
             let is_stored =
-                pages.faults.get(key).is_some_and(|it| it.wait.verdict() == tracked.wait.verdict());
+                contents.faults.get(key).is_some_and(|it| it.wait.verdict() == tracked.wait.verdict());
             changes.extend((!is_stored).then_some(Change::Fault(*key, Some(*tracked))));
         }
         let has_ended =
             |key: &&PairKey| !results.foreign.contains(&key.log()) && !results.faults.contains_key(key);
-        changes.extend(pages.faults.keys().filter(has_ended).map(|key| Change::Fault(*key, None)));
-        self.running_since.retain(|key, _| pages.habits.contains_key(key));
-        let ended = pages
-            .habits
+        changes.extend(contents.faults.keys().filter(has_ended).map(|key| Change::Fault(*key, None)));
+        self.running_since.retain(|key, _| contents.usual_pauses.contains_key(key));
+        let ended = contents
+            .usual_pauses
             .iter()
             .filter(|(key, it)| it.is_over(self.running_since.get(key).copied(), facts.now));
-        changes.extend(ended.map(|(key, _)| Change::Habit(*key, None)));
-        changes.extend(pages.losses.iter().any(|it| it.is_forgotten(wall)).then_some(Change::Age(wall)));
-        let announced = pages
+        changes.extend(ended.map(|(key, _)| Change::UsualPause(*key, None)));
+        changes.extend(contents.losses.iter().any(|it| it.is_forgotten(wall)).then_some(Change::Age(wall)));
+        let announced = contents
             .losses
             .iter()
             .filter(|it| it.cause == LossCause::DeletedTopic && wall - it.at > DELETION_MS_MAX);

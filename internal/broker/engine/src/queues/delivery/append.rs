@@ -23,7 +23,7 @@ use crate::{
 
 /// About the most bytes of all routes that are appended together, and then deleted in one commit.
 const ROUND_BYTES: usize = 2 * copies::STEP_BYTES;
-const STOP_PATIENCE: Duration = Duration::from_secs(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 const FORWARDING: &str = "forwarding dead letters or scheduled records";
 
 enum NextStep {
@@ -37,7 +37,7 @@ enum NextStep {
 impl Delivery {
     /// Waits until no appended record is still in the database, and appends no more. So an export after a clean stop has each record once.
     pub async fn stop(&self) {
-        let _turn = timeout(STOP_PATIENCE, self.appending.acquire()).await;
+        let _turn = timeout(STOP_TIMEOUT, self.appending.acquire()).await;
         self.appending.close();
     }
 

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// How long a deletion waits for the letters that are on their way to a topic that stays.
-const PATIENCE: Duration = Duration::from_secs(10);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Delivery {
@@ -26,7 +26,7 @@ impl Delivery {
         keeps_letters: bool,
     ) -> Result<bool, StateStoreError> {
         let store = self.env.storage.groups();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + DELIVERY_TIMEOUT;
         loop {
             // This broker must not create the queue's default topic for letters that are being cancelled.
             let turn = self.appending.acquire().await;

@@ -9,7 +9,7 @@ use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{OffsetRow, QueueChange, StateStoreError};
 
 use super::context::Delivery;
-use crate::{Topic, metadata::internal_topics::MARK_PREFIX};
+use crate::{Topic, metadata::internal_topics::RESEND_GROUP_PREFIX};
 
 /// The first word of the metadata. Pairs of numbers follow: the distance from the last range or from 0, and a length.
 const HANDLED: &str = "handled";
@@ -132,8 +132,8 @@ fn count_parts(metadata: &str) -> usize {
 /// The consumer group that has a part of a queue's marks.
 fn group_of(queue: &str, part: usize) -> Arc<str> {
     match part {
-        0 => format!("{MARK_PREFIX}{queue}").into(),
-        _ => format!("{MARK_PREFIX}{queue} (part {})", part + 1).into(),
+        0 => format!("{RESEND_GROUP_PREFIX}{queue}").into(),
+        _ => format!("{RESEND_GROUP_PREFIX}{queue} (part {})", part + 1).into(),
     }
 }
 

@@ -62,7 +62,7 @@ pub use self::{
     routes::{Obstacle, Waiting},
     scheduled::{ScheduleCall, ScheduleError},
 };
-pub use crate::metadata::internal_topics::MARK_PREFIX;
+pub use crate::metadata::internal_topics::RESEND_GROUP_PREFIX;
 use crate::records::{BatchAppender, log_watch::Watcher};
 
 impl Delivery {

@@ -40,16 +40,16 @@ use crate::{
 };
 
 /// How long a list searches among the letters of other groups.
-const LIST_PATIENCE: Duration = Duration::from_secs(1);
+const LIST_TIMEOUT: Duration = Duration::from_secs(1);
 /// A request sends no further letter after this time. It waits twice as long for other requests, and for its jobs to arrive.
-const PATIENCE: Duration = Duration::from_secs(3);
+const SEND_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a letter without a copy waits for the leader of its source.
-const LEADER_PATIENCE: Duration = Duration::from_millis(1500);
+const LEADER_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The most letters in one step.
 const STEP_LETTERS: usize = 500;
 /// A step waits while the jobs of earlier ones take more bytes of the database.
 const PENDING_BYTES_MAX: u64 = 2 * copies::STEP_BYTES as u64;
-/// The least and the most time between two looks at those jobs.
+/// The least and the most time between two checks of those jobs.
 const POLL_INTERVALS: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(100));
 /// The most letters that a request can name. Each takes a commit.
 const CHOSEN_MAX: usize = 100;
@@ -206,8 +206,8 @@ impl Delivery {
         }
     }
 
-    /// The first `max` open letters from a place on, in the partitions that this broker leads, each with its partition. If there may
-    /// be more, it also returns the place at which the list continues.
+    /// The first `max` open letters from a position on, in the partitions that this broker leads, each with its partition. If there may
+    /// be more, it also returns the position at which the list continues.
     pub async fn list_letters(
         &self,
         group: &str,
@@ -216,7 +216,7 @@ impl Delivery {
         max: usize,
     ) -> Result<(Vec<(usize, Letter)>, Option<LetterPlace>), ResendError> {
         let mut letters = Vec::new();
-        let deadline = Instant::now() + LIST_PATIENCE;
+        let deadline = Instant::now() + LIST_TIMEOUT;
         for mut mark in self.marks(group, topic).await?.into_iter().filter(|it| it.partition >= from.0) {
             if mark.partition == from.0 {
                 mark.advance(from.1.max(mark.offsets.start));
@@ -304,7 +304,7 @@ impl Delivery {
         followed: &mut Followed,
     ) -> Result<Option<Bytes>, ResendError> {
         let Letter { source_partition: partition, source_offset: offset, time, .. } = *letter;
-        let lacking = followed.reach(&self.env.ownership, &source.topic, &[partition], LEADER_PATIENCE).await;
+        let lacking = followed.reach(&self.env.ownership, &source.topic, &[partition], LEADER_TIMEOUT).await;
         let log = &source.topic.partitions[partition];
         let now = self.env.clock.wall();
         let bounds = log.bounds();
@@ -372,8 +372,9 @@ impl Resend<'_> {
 
     async fn handle_letters(&mut self) -> Result<bool, ResendError> {
         let delivery = self.delivery;
-        let _turn = timeout(2 * PATIENCE, delivery.resending.lock()).await.map_err(|_| ResendError::Busy)?;
-        let deadline = Instant::now() + PATIENCE;
+        let _turn =
+            timeout(2 * SEND_TIMEOUT, delivery.resending.lock()).await.map_err(|_| ResendError::Busy)?;
+        let deadline = Instant::now() + SEND_TIMEOUT;
         let bounds = self.choice.bounds.take().map(BTreeMap::from_iter);
         for mut mark in delivery.marks(self.group, &self.topic).await? {
             if let Some(bounds) = &bounds {
@@ -530,7 +531,7 @@ impl Resend<'_> {
 
     /// Waits until the routes of this request have at most this many bytes.
     async fn await_jobs(&self, bytes_max: u64) -> Result<(), ResendError> {
-        let deadline = Instant::now() + 2 * PATIENCE;
+        let deadline = Instant::now() + 2 * SEND_TIMEOUT;
         let mut interval = POLL_INTERVALS.0;
         let is_own = |route: &Route| {
             self.routes.contains(&Outgoing::of(route).map_or_else(|| route.to_row(), |it| it.origin.to_row()))

@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// A call searches for this long, and then returns a cursor. It also waits this long for its turn.
-const PATIENCE: Duration = Duration::from_secs(4);
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(4);
 /// The usual and the greatest number of records in a page.
 const PAGE: (usize, usize) = (50, 500);
 /// A list shows this many bytes of a key and of a value.
@@ -184,7 +184,7 @@ impl Delivery {
     async fn list(&self, scan: &mut Scan, key: Option<&Bytes>, limit: usize) -> Result<Value, ScheduleError> {
         let _turn = turn(&self.waiting.listing).await?;
         let mut items = BTreeMap::<Cursor, Value>::new();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + SEARCH_TIMEOUT;
         let bytes = if key.is_some() { STEP_BYTES } else { SHORT_STEP_BYTES };
         // One item more than the limit shows that another page follows.
         let has_space = |items: &BTreeMap<Cursor, Value>, at: Cursor| {
@@ -222,7 +222,7 @@ impl Delivery {
         cancelled: &mut u64,
     ) -> Result<Option<Cursor>, ScheduleError> {
         let store = self.env.storage.groups();
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + SEARCH_TIMEOUT;
         while let Some(summary) = scan.route()
             && (Instant::now() < deadline || !scan.has_advanced())
         {
@@ -280,7 +280,7 @@ impl Delivery {
 }
 
 async fn turn(turns: &Semaphore) -> Result<SemaphorePermit<'_>, ScheduleError> {
-    timeout(PATIENCE, turns.acquire()).await.ok().and_then(Result::ok).ok_or(ScheduleError::Busy)
+    timeout(SEARCH_TIMEOUT, turns.acquire()).await.ok().and_then(Result::ok).ok_or(ScheduleError::Busy)
 }
 
 fn has_key(pending: &PendingRecord, key: &[u8]) -> bool {

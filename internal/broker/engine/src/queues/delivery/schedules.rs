@@ -20,7 +20,7 @@ use crate::{
     topics::read::Isolation,
 };
 
-/// The wait after a failure, and the least time between two looks at all topics while none has a schedule.
+/// The wait after a failure, and the least time between two checks of all topics while none has a schedule.
 const PAUSE: Duration = Duration::from_millis(500);
 const IDLE_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest name of a topic.

@@ -12,7 +12,7 @@ use super::{context::Delivery, copies};
 use crate::{Followed, Topic, queues::QueueError, records::PageRequest, topics::read::Isolation};
 
 /// How long a call waits for the leaders of the source, and for their copies.
-const PATIENCE: Duration = Duration::from_secs(2);
+const COPY_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Why a schedule may have more records than the database.
@@ -89,7 +89,7 @@ impl Delivery {
     async fn unread(&self, topic: &Topic, key: Option<&Bytes>) -> Result<Unread, Incomplete> {
         let mut unread = Unread::default();
         let all = Vec::from_iter(0..topic.partitions.len());
-        unread.leaderless = unread.followed.reach(&self.env.ownership, topic, &all, PATIENCE).await;
+        unread.leaderless = unread.followed.reach(&self.env.ownership, topic, &all, COPY_TIMEOUT).await;
         for (partition, bounds) in topic.partitions.iter().map(|log| log.bounds()).enumerate() {
             if bounds.high_watermark.0 < 0 {
                 unread.leaderless.push(partition);
@@ -97,7 +97,7 @@ impl Delivery {
                 unread.offsets.insert(partition, bounds.log_start.0..bounds.high_watermark.0);
             }
         }
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + COPY_TIMEOUT;
         loop {
             for ShareRow { key, start, .. } in self.env.storage.groups().shares("", None).await? {
                 if key.partition.topic == topic.id

@@ -33,10 +33,10 @@ use crate::{Catalog, Env, Topic, Watcher, queues::FailureNote, queues::Queues};
 /// The most workers that one call takes jobs for.
 const WORKERS_PER_TAKE: usize = 64;
 /// How long another broker may take for a call.
-const PATIENCE: Duration = AWAIT_MAX.saturating_mul(2);
+const CALL_TIMEOUT: Duration = AWAIT_MAX.saturating_mul(2);
 /// A shorter wait could end before the leaders have answered, so such a worker first asks each of them.
 const SHORT_WAIT: Duration = Duration::from_secs(2);
-/// The pause after a failure, and between two looks for new leaders.
+/// The pause after a failure, and between two searches for new leaders.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// The pause while memory is short, and after a take that has found none of the expected jobs.
 const SHORT_PAUSE: Duration = Duration::from_millis(10);
@@ -336,7 +336,7 @@ impl Workers {
         self.start_timer();
         match leader {
             Some(node) if node == self.leader.env.settings().node_id => self.leader.answer(call, false).await,
-            Some(node) => (self.ask_peer)(node, call, PATIENCE).await,
+            Some(node) => (self.ask_peer)(node, call, CALL_TIMEOUT).await,
             None => Err(WorkError::Unavailable("a partition is moving to another broker; try again".into())),
         }
     }
