@@ -2,7 +2,10 @@
 
 #![no_main]
 
-use ottla_engine::{delivery::rewritten_mark, share_rows, workers::Receipt};
+use ottla_engine::{
+    groups::share_rows,
+    queues::{delivery::rewritten_mark, workers::Receipt},
+};
 use ottla_fuzz_checks::{
     allocations,
     parsers::{self, Parser, keeps_bytes, keeps_own_bytes, parts, texts},

@@ -9,7 +9,7 @@ const DEFAULT: &str = "info";
 const WITHOUT_AUDIT: &str = "ottla_audit=off";
 const LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 /// The names of Ottla's crates in directives. A name also selects the crates whose names begin with it.
-pub const PARTS: [&str; 11] = [
+pub const PARTS: [&str; 12] = [
     "ottla",
     AUDIT,
     "ottla_engine",
@@ -17,6 +17,7 @@ pub const PARTS: [&str; 11] = [
     "ottla_gateway",
     "ottla_http",
     "ottla_kafka",
+    "ottla_monitor",
     "ottla_mqtt",
     "ottla_network",
     "ottla_storage",

@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use ottla_engine::{metrics::ListenerCertificate, rules::NameRules, settings::BrokerSettings};
+use ottla_engine::{diagnostics::metrics::ListenerCertificate, rules::NameRules, settings::BrokerSettings};
 use ottla_health::catalogue::{CERTIFICATE_NOT_RELOADED, CLIENT_AUTHORITY_EXPIRED};
 use ottla_kafka::{ListenerSecurity, SaslMechanism};
 use ottla_network::Tls;

@@ -168,7 +168,7 @@ impl Running {
             secured_data::report_open_listeners(&broker, &open);
         }
         let group_settings = GroupSettings::new(&broker.settings(), subscription_topics, EMBEDDED_PROTOCOL);
-        let watching = ottla_engine::unread::watch_groups(broker.clone(), group_settings.clone());
+        let watching = ottla_engine::lag::review::watch_groups(broker.clone(), group_settings.clone());
         let (owner, groups) = Owner::load(broker.group_parts(), group_settings).await?;
         self.group_owner = Some(tokio::spawn(owner.run()));
 
@@ -209,8 +209,8 @@ impl Running {
         parts.before_serving.into_iter().for_each(|call| call());
         let passwords = network.passwords().clone();
         let limits = network.limits().clone();
-        broker.monitor().measure_also(crate::measured::measure);
-        let measuring = broker.monitor().clone().keep_conditions();
+        broker.condition_checks().measure_also(crate::measured::measure);
+        let measuring = broker.condition_checks().clone().keep_conditions();
         self.measuring = Some(tokio::spawn(async { tokio::join!(measuring, watching).0 }));
         self.broker = Some(broker.clone());
         self.network = Some(network.start().map_err(Error::System)?);

@@ -3,7 +3,8 @@
 use std::{net::SocketAddr, path};
 
 use ottla_engine::{
-    ADMIN, ADMIN_PASSWORD, Broker, StartError, rules::ANONYMOUS, settings::BrokerSettings, shell::quoted,
+    ADMIN, ADMIN_PASSWORD, Broker, StartError, diagnostics::suggested_commands::quoted, rules::ANONYMOUS,
+    settings::BrokerSettings,
 };
 use ottla_health::catalogue::ANONYMOUS_ACCESS;
 use ottla_storage::{AccessMark, AclRow, IfMarked, SecurityStore, StateStoreError, conditions::Case};

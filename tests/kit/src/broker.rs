@@ -245,7 +245,7 @@ impl TestBroker {
     pub fn review_groups(&self) {
         let broker = self.broker().clone();
         block_thread_on(
-            self.server.runtime().spawn(async move { ottla_engine::unread::review_now(&broker).await }),
+            self.server.runtime().spawn(async move { ottla_engine::lag::review::review_now(&broker).await }),
         )
         .expect("the server runs");
     }
@@ -253,8 +253,10 @@ impl TestBroker {
     /// Repeats the measurements, and returns the cases of a condition, each as `subject: detail`.
     pub fn measured(&self, code: &str) -> Vec<String> {
         let broker = self.broker().clone();
-        block_thread_on(self.server.runtime().spawn(async move { broker.monitor().measure().await }))
-            .expect("the server runs");
+        block_thread_on(
+            self.server.runtime().spawn(async move { broker.condition_checks().measure().await }),
+        )
+        .expect("the server runs");
         self.broker()
             .conditions()
             .cases(code)

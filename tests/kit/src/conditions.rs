@@ -17,7 +17,7 @@ impl TestBroker {
 
     /// The raised cases of a condition, each as `SUBJECT: DETAIL`.
     pub fn cases(&self, code: &str) -> Vec<String> {
-        self.broker().monitor().review_failures();
+        self.broker().condition_checks().review_failures();
         self.broker()
             .conditions()
             .cases(code)

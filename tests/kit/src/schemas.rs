@@ -1,6 +1,6 @@
 //! Schemas in the registry of a [`TestBroker`], and values for topics that validate them.
 
-use ottla_engine::{registry::Call, rules::Client, schemas::RegistryUser};
+use ottla_engine::{records::schemas::RegistryUser, registry::Call, rules::Client};
 use ottla_network::runtime::block_on;
 
 use crate::TestBroker;

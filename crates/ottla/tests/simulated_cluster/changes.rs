@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use ottla_engine::{
     AlterError, TopicRequest, UserChange,
-    metrics::Listed,
-    operator::OperatorCall,
+    broker::operator::OperatorCall,
+    diagnostics::metrics::Listed,
     rules::{Credential, ITERATIONS_MIN, Mechanism},
     settings::{Brokers, SettingChange, SettingChanges},
 };

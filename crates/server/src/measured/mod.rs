@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ottla_engine::metrics::{ListenerCertificate, Metrics};
+use ottla_engine::diagnostics::metrics::{ListenerCertificate, Metrics};
 use ottla_health::{
     catalogue::{CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRES, OPEN_FILES},
     certificate::judge,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
-use ottla_engine::{Broker, metrics::MqttMetrics};
+use ottla_engine::{Broker, diagnostics::metrics::MqttMetrics};
 use parking_lot::Mutex;
 
 use super::site::until;

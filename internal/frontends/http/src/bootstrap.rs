@@ -1,7 +1,7 @@
 //! The flags that name this broker in the commands that it suggests.
 
 use hyper::http::uri::Authority;
-use ottla_engine::shell::quoted;
+use ottla_engine::diagnostics::suggested_commands::quoted;
 
 /// The address at which a Kafka client reaches this broker.
 #[derive(Clone, Debug)]

@@ -6,8 +6,8 @@ use bytes::Bytes;
 pub(crate) use ottla_engine::rules::CLUSTER;
 use ottla_engine::{
     AUDIT, Broker, Requester,
+    records::schemas::RegistryUser,
     rules::{ANONYMOUS, Client, Operation, ResourceKind},
-    schemas::RegistryUser,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};

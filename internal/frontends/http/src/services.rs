@@ -3,7 +3,7 @@
 use std::{rc::Rc, sync::Arc};
 
 use hyper::StatusCode;
-use ottla_engine::{Broker, BrokerHandle, groups::Groups, workers::Workers};
+use ottla_engine::{Broker, BrokerHandle, groups::Groups, queues::workers::Workers};
 use ottla_monitor::Monitor;
 use ottla_network::{ConnectionLimits, Passwords};
 use tokio::{sync::Semaphore, task::spawn_local};

@@ -3,7 +3,7 @@
 use std::{cell::RefCell, collections::HashMap, rc::Rc, time::Duration};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use ottla_engine::metrics::Listed;
+use ottla_engine::diagnostics::metrics::Listed;
 
 use crate::reply::Error;
 
@@ -66,7 +66,7 @@ impl Sessions {
 
 #[cfg(test)]
 mod tests {
-    use ottla_engine::metrics::Connections;
+    use ottla_engine::diagnostics::metrics::Connections;
     use ottla_records::TimestampMs;
 
     use super::*;

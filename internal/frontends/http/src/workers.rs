@@ -4,7 +4,7 @@ use std::{rc::Rc, time::Duration};
 
 use ottla_engine::{
     Broker, BrokerHandle,
-    workers::{LeaderAnswer, LeaderCall, WorkError, Workers},
+    queues::workers::{LeaderAnswer, LeaderCall, WorkError, Workers},
 };
 use ottla_records::Record;
 use ottla_search::export;

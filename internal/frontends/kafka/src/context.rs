@@ -4,10 +4,10 @@ use std::{cell::Cell, net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_engine::{
     Broker, BrokerHandle, Topic, Topics,
+    consumers::start_positions::Consumer,
     groups::Groups,
-    positions::Consumer,
+    lag::review::Fetcher,
     rules::{Operation, ResourceKind},
-    unread::Fetcher,
 };
 use ottla_network::{ContainerName, Login, Passwords};
 use ottla_protocol::{ErrorCode, RequestHeader, Str, Uuid};

@@ -8,7 +8,7 @@ use std::{
 
 use ottla_engine::{
     Broker,
-    metrics::{ApiCounts, ClientNames, Connection, RequestCounts, TopicFailures},
+    diagnostics::metrics::{ApiCounts, ClientNames, Connection, RequestCounts, TopicFailures},
 };
 use ottla_protocol::{ApiKey, ErrorCode, RequestHeader, Uuid};
 use ottla_records::TopicId;

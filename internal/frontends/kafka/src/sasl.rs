@@ -4,7 +4,7 @@ use std::{fmt, sync::Arc, time::Duration};
 
 use ottla_engine::{
     Broker,
-    metrics::Connection,
+    diagnostics::metrics::Connection,
     rules::{ClientFirst, Exchange, Mechanism, PlainMessage, ScramError},
 };
 use ottla_network::{Attempt, TokenCheck, TokenUser};

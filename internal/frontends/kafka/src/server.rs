@@ -4,8 +4,8 @@ use std::{io, pin::pin, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_budget::Budget;
 use ottla_engine::{
+    diagnostics::metrics::{AdapterMemory, Listed},
     groups::Groups,
-    metrics::{AdapterMemory, Listed},
 };
 use ottla_network::{Accepted, Incoming, Network, NetworkThread, Threads};
 use tokio::{sync::mpsc, task::spawn_local};

@@ -15,8 +15,8 @@ use std::{
 
 use ottla_engine::{
     Broker,
-    metrics::{ClientNames, Connection},
-    positions::Consumer,
+    consumers::start_positions::Consumer,
+    diagnostics::metrics::{ClientNames, Connection},
     rules::{ANONYMOUS, Client},
 };
 use ottla_network::{Attempt, Probation, TokenCheck};

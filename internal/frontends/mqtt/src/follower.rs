@@ -9,9 +9,9 @@ use std::{
 
 use ottla_budget::INLINE_BYTES;
 use ottla_engine::{
-    failures::SKIPPED_RECORDS,
-    read::Isolation,
     records::{Page, PageRequest},
+    services::failures::SKIPPED_RECORDS,
+    topics::read::Isolation,
 };
 use ottla_records::{LogId, Offset};
 use ottla_storage::{

@@ -6,7 +6,7 @@ use base64::{
     Engine,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
 };
-use ottla_engine::operator::{
+use ottla_engine::broker::operator::{
     MqttCall, OperatorCall, OperatorError, Paging, RetainedName, SessionName, SessionQuery,
 };
 use ottla_mqtt_protocol::{Properties, Publish, QoS, Reason, names};

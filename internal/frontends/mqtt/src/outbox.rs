@@ -16,8 +16,7 @@ use std::{
 use bytes::Bytes;
 use ottla_engine::{
     Broker, BrokerHandle, Reach, Refused, RefusedFor, Topic, WriteError, partition_for,
-    records::{self, PreparedBatch},
-    schemas::ValidationError,
+    records::{self, PreparedBatch, schemas::ValidationError},
 };
 use ottla_mqtt_protocol::{Publish, Reason};
 use ottla_records::{BatchBuilder, LogId, NewRecord};

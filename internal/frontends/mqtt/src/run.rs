@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, error, pin::Pin, rc::Rc, sync::Arc, time::Duration};
 
-use ottla_engine::{Broker, MQTT_STATE_TOPIC, Topic, operator::MqttCall};
+use ottla_engine::{Broker, MQTT_STATE_TOPIC, Topic, broker::operator::MqttCall};
 use ottla_mqtt_protocol::Reason;
 use ottla_network::{Incoming, NetworkThread};
 use tokio::{

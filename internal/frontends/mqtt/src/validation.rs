@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-use ottla_engine::schemas::{ValidationError, Validator};
+use ottla_engine::records::schemas::{ValidationError, Validator};
 use ottla_mqtt_protocol::Publish;
 use ottla_records::{BatchBuilder, RecordBatch};
 

@@ -5,7 +5,7 @@ use std::{fmt, io, sync::Arc};
 use bytes::BytesMut;
 use ottla_budget::Headroom;
 use ottla_engine::{
-    metrics::ListenerCertificate,
+    diagnostics::metrics::ListenerCertificate,
     rules::{NameRules, distinguished_name},
 };
 use parking_lot::RwLock;

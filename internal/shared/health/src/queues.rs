@@ -12,11 +12,11 @@ pub use crate::catalogue::{
 const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
 
 /// The consumer group with the marks of a queue's dead letters has this prefix before the queue's name.
-pub const MARK_PREFIX: &str = "ottla-resend.";
+pub const RESEND_GROUP_PREFIX: &str = "ottla-resend.";
 
 /// The queue whose marks a consumer group has. A long list of marks continues in the groups `NAME (part N)`.
 pub fn marked_queue(group: &str) -> Option<&str> {
-    let name = group.strip_prefix(MARK_PREFIX)?;
+    let name = group.strip_prefix(RESEND_GROUP_PREFIX)?;
     let part = name.strip_suffix(')').and_then(|it| it.rsplit_once(" (part "));
     Some(part.filter(|(_, number)| number.parse::<usize>().is_ok()).map_or(name, |(queue, _)| queue))
 }

@@ -1,4 +1,4 @@
-//! Sends the calls that only Ottla's broker knows. `ottla_engine::operator` defines their JSON.
+//! Sends the calls that only Ottla's broker knows. `ottla_engine::broker::operator` defines their JSON.
 
 use ottla_client::{Admin, ErrorKind};
 use serde::{Deserialize, de::DeserializeOwned};

@@ -8,8 +8,6 @@
 
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
 
-extern crate ottla_cli_shared as ottla_cli_base;
-
 pub mod acl;
 mod alert;
 mod apply;

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_engine::shell::quoted;
+use ottla_engine::diagnostics::suggested_commands::quoted;
 use ottla_storage_local::STATE_FILE;
 use ottla_storage_tools::offline::IMPORT_FOLDER;
 

@@ -2,7 +2,7 @@
 
 use std::{fs, os::unix::fs::MetadataExt, path::Path};
 
-use ottla_engine::shell::quoted;
+use ottla_engine::diagnostics::suggested_commands::quoted;
 use rustix::{
     fs::{Access, StatVfsMountFlags, access, statvfs},
     io::Errno,

@@ -89,7 +89,7 @@ def single(work: Path, flags: list[str]) -> None:
         broker.process.kill()
     with contextlib.closing(sqlite3.connect(work / "data/state.db")) as state:
         rows = [[it.decode() if isinstance(it, bytes) else it for it in row] for row in state.execute("SELECT * FROM settings")]
-    for name, path in [("consumers", INTERNAL / "broker/engine/src/notebook"), ("alerts", HTTP)]:
+    for name, path in [("consumers", INTERNAL / "broker/engine/src/consumers/history"), ("alerts", HTTP)]:
         (row,) = (it for it in rows if f"__route_owner false # {name}" in it)
         save(path / f"{name}-0.6.0.json", row[-1])
 

@@ -27,8 +27,8 @@ use tokio::sync::{mpsc, oneshot};
 
 pub use self::handle::BrokerHandle;
 use crate::{
-    Catalog, Controller, Env, LiveSettings, LogLevels, Notices, OffsetsTopic, Ownership, RefusedRecords,
-    Security, Topic, Topics, WaitingRecords,
+    Catalog, Controller, Env, LiveSettings, LogLevels, LossyRestore, Notices, OffsetsTopic, Ownership,
+    RefusedRecords, Security, Topic, Topics, WaitingRecords,
     broker::operator::Operator,
     conditions::ConditionChecks,
     consumers::{history::ConsumerHistory, review_state::Reviews, start_positions::ConsumerWatch},
@@ -45,7 +45,7 @@ use crate::{
     records::{RecordReader, RecordWriter},
     services::failures::Failures,
     settings::{BrokerSettings, SettingError, TopicSettings},
-    topics::restore_gaps::{self, LossyRestore},
+    topics::restore_gaps,
     transactions::Transactions,
 };
 

@@ -1,6 +1,6 @@
 //! Runs the measurements, regularly and on request.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use ottla_storage::conditions::Conditions;
 

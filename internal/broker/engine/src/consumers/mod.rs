@@ -14,6 +14,7 @@ pub(crate) mod history;
 pub(crate) mod reader_holds;
 pub(crate) mod review_state;
 pub mod start_positions;
-pub(crate) mod stored_groups;
+mod stored_groups;
 
 pub use self::history::note_offline_deletion;
+pub(crate) use self::stored_groups::StoredGroups;

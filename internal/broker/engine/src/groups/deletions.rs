@@ -8,7 +8,7 @@ use ottla_records::TopicId;
 use ottla_storage::OffsetKey;
 
 use super::{error::GroupError, handle::Groups};
-use crate::{Requester, diagnostics::limited_log::quoted};
+use crate::{Requester, quoted};
 
 /// See [`Groups::delete`].
 pub async fn delete_group(groups: &Groups, requester: &Requester, group: &str) -> Result<(), GroupError> {

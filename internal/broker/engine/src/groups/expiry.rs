@@ -32,8 +32,8 @@ use super::{
 use crate::{
     Topic, Topics,
     consumers::{
+        StoredGroups,
         start_positions::{Interests, StoppedGroups},
-        stored_groups::StoredGroups,
     },
     metadata::internal_topics::RESEND_GROUP_PREFIX,
     topics::losses::{self, offsets_of},

@@ -22,7 +22,7 @@ use super::{
     step::{Requester, Step, StepContext},
     table::{Message, Table, Work},
 };
-use crate::consumers::stored_groups::StoredGroups;
+use crate::consumers::StoredGroups;
 
 /// How many groups are read from the store at a time.
 const LIST_PAGE: usize = 1000;

@@ -19,7 +19,7 @@ use super::{
     parts::GroupParts,
     step::Step,
 };
-use crate::{Topics, diagnostics::limited_log::quoted};
+use crate::{Topics, quoted};
 
 /// Whether a row exists only for the interests of a group that never had members.
 pub(super) fn is_bare(row: &GroupRow) -> bool {

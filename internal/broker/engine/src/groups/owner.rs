@@ -15,7 +15,7 @@ use super::{
     step::{Event, StepContext},
     table::{Message, Table},
 };
-use crate::{consumers::stored_groups::StoredGroups, metadata::ownership::ShardWatch, services::periodic};
+use crate::{consumers::StoredGroups, metadata::ownership::ShardWatch, services::periodic};
 
 /// How many groups are read at a time.
 const LOAD_PAGE: usize = 1000;

@@ -9,7 +9,7 @@ use ottla_coordinator::{
 };
 
 use super::{classic_group::remove_members, error::GroupError, group::Group, handle::Groups, step::Step};
-use crate::{Topic, consumers::fetch_positions::Fetcher, diagnostics::limited_log::quoted};
+use crate::{Topic, consumers::fetch_positions::Fetcher, quoted};
 
 /// For this long after a start, a position beyond the end of a log may come from the original of a snapshot.
 const AFTER_START_MS: i64 = 600_000;

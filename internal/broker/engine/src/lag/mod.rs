@@ -25,7 +25,7 @@ pub use self::{
 };
 use crate::{
     Broker,
-    consumers::stored_groups::StoredGroups,
+    consumers::StoredGroups,
     groups::{GroupDescription, GroupError, GroupOverview, Groups, is_visible},
 };
 

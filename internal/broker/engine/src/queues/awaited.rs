@@ -14,7 +14,7 @@ use ottla_storage::{
 use tokio::time::timeout;
 
 use super::{causes::RETENTION_WAITS, context::QueueError, table::Queues};
-use crate::{Env, Topic, Topics, diagnostics::limited_log::quoted, settings::awaited_groups};
+use crate::{Env, Topic, Topics, quoted, settings::awaited_groups};
 
 /// How many committed offsets are read from the store at a time.
 const PAGE: usize = 1000;

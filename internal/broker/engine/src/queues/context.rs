@@ -9,7 +9,7 @@ use thiserror::Error;
 use tokio::sync::Notify;
 
 use super::pressure::Pressure;
-use crate::{Catalog, Env, records::RecordReader, topics::waiting_records::WaitingRecords};
+use crate::{Catalog, Env, WaitingRecords, records::RecordReader};
 
 #[derive(Clone, Debug, Error)]
 pub enum QueueError {

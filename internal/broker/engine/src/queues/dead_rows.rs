@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_storage::{ShareRow, StateStoreError};
 
 use super::{context::QueueError, table::Queues};
-use crate::{consumers::stored_groups::StoredGroups, groups::share_rows};
+use crate::{consumers::StoredGroups, groups::share_rows};
 
 impl Queues {
     /// Covers the partitions that this broker leads. Returns `false` if it may have missed a row.

@@ -25,7 +25,7 @@ use super::{
     queue::case,
     table::Queues,
 };
-use crate::{Topic, consumers::stored_groups::StoredGroups, groups::share_rows, services::periodic};
+use crate::{Topic, consumers::StoredGroups, groups::share_rows, services::periodic};
 
 /// The first offset that each partition of a topic must keep.
 type Holds = BTreeMap<TopicId, Vec<Offset>>;

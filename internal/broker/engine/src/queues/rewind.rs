@@ -11,9 +11,7 @@ use ottla_storage::{
 };
 
 use super::table::Queues;
-use crate::{
-    consumers::stored_groups::StoredGroups, groups::share_rows, services::failures::SKIPPED_RECORDS,
-};
+use crate::{consumers::StoredGroups, groups::share_rows, services::failures::SKIPPED_RECORDS};
 
 impl Queues {
     /// A single broker calls this before it takes records. A cluster commits its logs and its rows in the same database.

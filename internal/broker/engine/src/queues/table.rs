@@ -23,8 +23,8 @@ use super::{
     queue::Queue,
 };
 use crate::{
-    Catalog, Env, Topic, groups::share_rows::new_version, records::RecordReader, services::periodic,
-    topics::waiting_records::WaitingRecords,
+    Catalog, Env, Topic, WaitingRecords, groups::share_rows::new_version, records::RecordReader,
+    services::periodic,
 };
 
 const SWEEP_TICKS: u128 = periodic::QUEUE_PAGE_SWEEP.as_millis() / periodic::QUEUE_LOCKS.as_millis();

@@ -11,8 +11,7 @@ use ottla_records::Offset;
 use ottla_storage::{AppendError, BoxFuture, Log, log_deletion};
 
 use crate::{
-    Env, Topic,
-    diagnostics::limited_log::quoted,
+    Env, Topic, quoted,
     settings::{BrokerSettings, TopicSettings, describe_topic_with},
 };
 

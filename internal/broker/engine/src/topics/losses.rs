@@ -9,7 +9,6 @@ use ottla_health::{
     consumers::{
         EARLIER_LOSSES, OFFSETS_EXPIRED, RECORDS_LOST, TOPIC_DELETED, TOPIC_RESTORED, WARNING_MS, time_span,
     },
-    shortened,
 };
 use ottla_records::{LogId, Offset, TimestampMs, TopicId};
 use ottla_storage::{
@@ -21,11 +20,11 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::{
     Env, Topic, Topics,
     consumers::{
+        StoredGroups,
         history::{Change, Deletion, Loss, LossCause},
-        stored_groups::StoredGroups,
     },
-    diagnostics::limited_log::quoted,
     metadata::internal_topics::RESEND_GROUP_PREFIX,
+    quoted,
     topics::read::{Unread, first_after, first_unread},
 };
 
@@ -97,17 +96,8 @@ pub(crate) fn record(
         return;
     }
     let at = env.clock.wall().0;
-    let loss = Loss {
-        group: group.map(|it| shortened(it).into()),
-        topic: topic.name.to_string(),
-        topic_id: topic.id.0,
-        cause,
-        records: count.records,
-        is_partial: count.is_partial,
-        at,
-        reported_at: at,
-        reported_records: count.records,
-    };
+    let mut loss = Loss::new(group, &topic.name, topic.id, cause, count.records, at);
+    loss.is_partial = count.is_partial;
     // The table of conditions has limits, so the log gets every loss.
     tracing::info!(group = group.map(|it| quoted(&it).to_string()), "{}", describe(env, &loss));
     env.consumer_history.change(Change::Lost(loss, committed_at));

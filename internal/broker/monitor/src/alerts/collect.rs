@@ -41,14 +41,14 @@ async fn own_report(monitor: &Monitor) -> Report {
     let broker = &monitor.broker;
     let config = &monitor.alerts.config;
     // Both raise their conditions themselves.
-    let _ = tokio::join!(broker.monitor().measure(), monitor.check_network());
+    let _ = tokio::join!(broker.condition_checks().measure(), monitor.check_network());
     let node = broker.capabilities().moves_shards.then(|| broker.settings().node_id);
     let run = monitor.alerts.run(broker.clock().wall().0);
     let mut report = Report { runs: vec![(node, run)], ..Report::default() };
     if monitor.history.borrow().growth().is_none() {
         report.unknown_codes.push(DISK_FILLING.code.into());
     }
-    for condition in broker.monitor().health(&|_, _| true).conditions {
+    for condition in broker.condition_checks().health(&|_, _| true).conditions {
         let cause = condition.cause;
         let is_note = cause.severity == Severity::Note;
         if (is_note && !continues_faults(cause.code)) || cause.code == ALERTS_FAIL.code {

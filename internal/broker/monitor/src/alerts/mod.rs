@@ -30,7 +30,7 @@ mod stop;
 
 use std::rc::Rc;
 
-use ottla_engine::operator::receive_alert_tests;
+use ottla_engine::broker::operator::receive_alert_tests;
 use serde_json::{Value, json};
 use tokio::{
     sync::{mpsc, oneshot},

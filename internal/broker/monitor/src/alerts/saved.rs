@@ -80,7 +80,7 @@ impl SentFile {
 /// Reads the sent alerts, and starts to keep their copy current. `None` if the broker has no data directory.
 pub(super) async fn open(monitor: &Weak<Monitor>, alerts: &Rc<Alerts>) -> Option<SentFile> {
     let running = monitor.upgrade()?;
-    running.broker.monitor().measure().await;
+    running.broker.condition_checks().measure().await;
     let file = file_of(&running)?;
     let mut sent = match file.read().await {
         None => read_copy(&running).await.unwrap_or_default(),
@@ -93,7 +93,7 @@ pub(super) async fn open(monitor: &Weak<Monitor>, alerts: &Rc<Alerts>) -> Option
 }
 
 pub(super) fn file_of(monitor: &Monitor) -> Option<SentFile> {
-    Some(SentFile::in_dir(monitor.broker.monitor().disk_use()?.dir.path))
+    Some(SentFile::in_dir(monitor.broker.condition_checks().disk_use()?.dir.path))
 }
 
 async fn read_copy(monitor: &Monitor) -> Option<SentAlerts> {

@@ -3,7 +3,7 @@
 
 use std::{path::PathBuf, rc::Rc};
 
-use ottla_engine::shell;
+use ottla_engine::diagnostics::suggested_commands;
 use ottla_health::Finding;
 use ottla_storage::{Clock, SystemClock};
 use tokio::time::sleep;
@@ -121,8 +121,8 @@ impl StopCause {
         let finding = Finding { detail: self.why, ..Finding::of(&BROKER_STOPPED) };
         let Some(dir) = self.without_bucket else { return finding };
         let command = "ottla storage take-bucket --data";
-        let command =
-            shell::command(command, &dir.to_string_lossy()).unwrap_or_else(|| format!("{command} DIR"));
+        let command = suggested_commands::command(command, &dir.to_string_lossy())
+            .unwrap_or_else(|| format!("{command} DIR"));
         Finding { subject: "bucket".into(), fix: TAKE_BACK.into(), command: Some(command), ..finding }
     }
 }

@@ -25,7 +25,7 @@ use crate::{
 impl Monitor {
     /// This broker's part of the findings. `flags` lead the suggested commands to the broker.
     pub async fn own_findings(&self, visible: Visible<'_>, flags: &str) -> BrokerFindings {
-        self.broker.monitor().measure().await;
+        self.broker.condition_checks().measure().await;
         own::report(self, Shared::Omit, visible, flags)
     }
 
@@ -36,8 +36,11 @@ impl Monitor {
         flags: &str,
         asking: impl Future<Output = Answers<BrokerFindings>>,
     ) -> Value {
-        let (survey, (), others) =
-            tokio::join!(timeout(LAG_TIMEOUT, self.survey()), self.broker.monitor().measure(), asking);
+        let (survey, (), others) = tokio::join!(
+            timeout(LAG_TIMEOUT, self.survey()),
+            self.broker.condition_checks().measure(),
+            asking
+        );
         let lag = survey.ok().map(|it| it.lag);
         // One finding explains all gaps of a broker that is out of touch.
         let silent =

@@ -6,10 +6,10 @@ use ottla_budget::RAISE_BUDGET;
 use ottla_engine::{
     Broker,
     conditions::{ShownCondition, names_of},
-    delivery::MARK_PREFIX,
+    diagnostics::suggested_commands,
     lag::{GroupLag, Total},
+    queues::delivery::RESEND_GROUP_PREFIX,
     rules::ResourceKind,
-    shell,
 };
 use ottla_health::{
     Finding, Named,
@@ -78,7 +78,7 @@ pub(super) fn report(
     let mut findings = Findings { report: BrokerFindings::default(), broker, visible, command_flags };
     findings.report.lag_reasons = findings.lag_reasons();
     let mut judged = Vec::new();
-    let mut health = broker.monitor().health(visible);
+    let mut health = broker.condition_checks().health(visible);
     match shared {
         Shared::Include(Some(lag), elsewhere) => {
             judged = findings.judge(lag, elsewhere);
@@ -110,7 +110,9 @@ pub(super) fn report(
 
 /// How full the disk is. Null without a data directory that answers.
 fn disk(monitor: &Monitor) -> Value {
-    let Some(disk) = monitor.broker.monitor().disk_use().map(|it| it.dir) else { return Value::Null };
+    let Some(disk) = monitor.broker.condition_checks().disk_use().map(|it| it.dir) else {
+        return Value::Null;
+    };
     let facts = Facts::of(monitor);
     let history = monitor.history.borrow();
     let daily = daily_growth(&history);
@@ -194,7 +196,7 @@ impl Findings<'_> {
             reasons.filter_map(|it| Some((it.first()?.as_str(), it.get(1).map(String::as_str)))).collect();
         let mut all = Vec::new();
         // The mark of dead letters is no consumer.
-        for group in lag.groups.iter().filter(|it| !it.overview.id.starts_with(MARK_PREFIX)) {
+        for group in lag.groups.iter().filter(|it| !it.overview.id.starts_with(RESEND_GROUP_PREFIX)) {
             let id = &*group.overview.id;
             let total = Total::of_topics(&group.topics, &|name| (self.visible)(ResourceKind::Topic, name));
             let verdict = judge(&Look {
@@ -249,7 +251,8 @@ impl Findings<'_> {
                 }
             };
             // Clients choose names, so there is no command if a name is not safe to paste into a terminal.
-            let command = shell::command(&format!("ottla group describe {}", self.command_flags), id);
+            let command =
+                suggested_commands::command(&format!("ottla group describe {}", self.command_flags), id);
             let item = Item::new(kind, severity, &format!("Group {id:?} {state}"), detail);
             self.report.items.push(Item { command, about: Some(Link::Group((*id).into())), ..item });
         }

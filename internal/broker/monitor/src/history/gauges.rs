@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ottla_engine::{
     Broker,
-    metrics::{AdapterMemory, Connection, Metrics},
+    diagnostics::metrics::{AdapterMemory, Connection, Metrics},
 };
 use ottla_storage::{StorageMemory, StorageMetrics};
 

@@ -12,7 +12,7 @@ const DAYS_LEFT_MIN: f64 = 3.0;
 
 /// Warns if the disk will soon be full, unless retention prevents that. It does nothing until the growth is known.
 pub(super) fn measure_growth(broker: &Broker, history: &History) {
-    let Some((disk, daily)) = broker.monitor().disk_use().zip(daily_growth(history)) else { return };
+    let Some((disk, daily)) = broker.condition_checks().disk_use().zip(daily_growth(history)) else { return };
     let has_begun = !broker.conditions().cases(DISK_FILLING.code).is_empty();
     let case = forecast(disk.dir.free_bytes, daily, has_begun)
         .filter(|_| broker.settings().retention_disk_percent.is_none());

@@ -4,7 +4,7 @@
 
 use std::{cell::RefCell, collections::HashMap, mem, sync::Arc};
 
-use ottla_engine::{Topic, metrics::Connection};
+use ottla_engine::{Topic, diagnostics::metrics::Connection};
 use ottla_records::TopicId;
 
 /// How many topics have series of their own.

@@ -61,7 +61,7 @@ impl<'a> Facts<'a> {
             registry: broker.registry().size(),
             history_bytes: monitor.history.borrow().bytes()
                 + monitor.trends.borrow().bytes()
-                + ottla_engine::unread::history_bytes(broker),
+                + ottla_engine::lag::review::history_bytes(broker),
             gauges: Gauges::of(broker),
         }
     }

@@ -2,7 +2,7 @@
 
 use ottla_engine::{
     conditions::{Health, ShownCondition},
-    metrics::MqttMetrics,
+    diagnostics::metrics::MqttMetrics,
 };
 use ottla_storage::{BackupStatus, BucketCall, BucketCalls, BucketMetrics, conditions::Severity};
 
@@ -58,7 +58,7 @@ pub(super) fn write(monitor: &Monitor, lag: Option<&LagSnapshot>, queues: &Queue
             }
         }
     }
-    conditions(&mut out, &facts.broker.monitor().health(&|_, _| true));
+    conditions(&mut out, &facts.broker.condition_checks().health(&|_, _| true));
     compaction(&mut out, facts);
     out.counter(
         "ottla_producers_forgotten_total",
@@ -280,7 +280,7 @@ fn bucket(out: &mut Exposition, bucket: &BucketMetrics) {
 
 fn disk(out: &mut Exposition, facts: &Facts<'_>) {
     let storage = &facts.gauges.storage;
-    let measured = facts.broker.monitor().disk_use();
+    let measured = facts.broker.condition_checks().disk_use();
     let disk = measured.as_ref().map(|it| &it.dir);
     out.gauge("ottla_disk_size_bytes", "The size of the data directory's file system.")
         .known(disk.map(|it| it.total_bytes));

@@ -2,7 +2,7 @@
 
 use std::collections::BinaryHeap;
 
-use ottla_engine::{metrics::Connection, rules::ResourceKind};
+use ottla_engine::{diagnostics::metrics::Connection, rules::ResourceKind};
 use ottla_storage::StorageMemory;
 use serde_json::{Value, json};
 

@@ -43,7 +43,7 @@ impl Monitor {
     pub async fn metrics(&self) -> String {
         let broker = &self.broker;
         let (lag, waiting, ()) =
-            tokio::join!(self.lag.for_report(), queues::waiting(broker), broker.monitor().measure());
+            tokio::join!(self.lag.for_report(), queues::waiting(broker), broker.condition_checks().measure());
         let queues = QueueFacts::of(broker, lag.as_deref(), waiting).await;
         self.count_topics();
         list::write(self, lag.as_deref(), &queues)

@@ -5,9 +5,8 @@ use std::{sync::Arc, time::Duration};
 use ottla_engine::{
     Broker,
     coordinator::share::Counts,
-    delivery::Waiting,
     lag::{oldest_ms, positions},
-    queues::{named_outcomes, sum_outcomes},
+    queues::{delivery::Waiting, named_outcomes, sum_outcomes},
 };
 use ottla_storage::GroupKind;
 use tokio::time::{Instant, timeout, timeout_at};

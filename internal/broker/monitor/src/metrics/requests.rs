@@ -2,7 +2,7 @@
 
 use std::{iter, mem, time::Duration};
 
-use ottla_engine::metrics::{RequestCounts, ThreadTimes};
+use ottla_engine::diagnostics::metrics::{RequestCounts, ThreadTimes};
 
 use super::exposition::Exposition;
 

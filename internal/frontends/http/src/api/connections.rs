@@ -2,7 +2,7 @@
 
 use std::collections::BinaryHeap;
 
-use ottla_engine::{metrics::Connection, rules::Operation};
+use ottla_engine::{diagnostics::metrics::Connection, rules::Operation};
 use ottla_monitor::Rates;
 use serde_json::{Value, json};
 

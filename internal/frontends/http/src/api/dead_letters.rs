@@ -1,13 +1,15 @@
 //! The dead letters of a share group: lists them, and sends them again or discards them. Each leader of the dead-letter topic does
-//! its part, with [`ottla_engine::delivery`].
+//! its part, with [`ottla_engine::queues::delivery`].
 
 use std::{collections::BTreeSet, slice};
 
 use hyper::StatusCode;
 use ottla_engine::{
     Broker, WriteError,
-    delivery::{LetterBound, LetterChoice, LetterPlace, LetterTopic, OpenLetters, ResendError, letter_json},
-    queue_admin::{LetterPlan, plan_letters, prepare_letters},
+    admin::queues::{LetterPlan, plan_letters, prepare_letters},
+    queues::delivery::{
+        LetterBound, LetterChoice, LetterPlace, LetterTopic, OpenLetters, ResendError, letter_json,
+    },
     rules::{Operation, ResourceKind},
 };
 use ottla_monitor::PEER_TIMEOUT;

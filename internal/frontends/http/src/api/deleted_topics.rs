@@ -1,9 +1,9 @@
 //! Lists the deleted topics that `ottla storage undelete` can bring back. The list comes from memory, not from the bucket.
 
 use ottla_engine::{
+    diagnostics::suggested_commands,
+    lag::review::{DeletedTopic, deleted_topics},
     rules::{Operation, ResourceKind},
-    shell,
-    unread::{DeletedTopic, deleted_topics},
 };
 use serde_json::json;
 
@@ -49,19 +49,22 @@ pub(crate) async fn list(request: Request) -> Answer {
 fn command(request: &Request, topic: &DeletedTopic, is_taken: bool, is_latest: bool) -> Option<String> {
     let may_see_url = request.allows(Operation::DescribeConfigs, ResourceKind::Cluster, CLUSTER);
     let url = request.broker().settings().bucket.url.clone().filter(|_| may_see_url);
-    let url = shell::quoted(url.as_deref().unwrap_or("URL"));
+    let url = suggested_commands::quoted(url.as_deref().unwrap_or("URL"));
     let name = &topic.name;
     let choice = if !is_latest {
         let time = jiff::Timestamp::from_millisecond(topic.deleted_at.0).ok()?;
-        format!(" --as={} --at {time}", shell::quoted(&format!("{name}-earlier")))
+        format!(" --as={} --at {time}", suggested_commands::quoted(&format!("{name}-earlier")))
     } else if is_taken {
-        format!(" --as={}", shell::quoted(&format!("{name}-restored")))
+        format!(" --as={}", suggested_commands::quoted(&format!("{name}-restored")))
     } else {
         String::new()
     };
     let key_file = request.broker().settings().bucket.key_file.clone();
     let key = key_file.map_or(String::new(), |file| {
-        format!(" --bucket-key {}", shell::quoted(if may_see_url { &file } else { "FILE" }))
+        format!(" --bucket-key {}", suggested_commands::quoted(if may_see_url { &file } else { "FILE" }))
     });
-    shell::command(&format!("ottla storage undelete {url}{key} {}{choice}", request.command_flags), name)
+    suggested_commands::command(
+        &format!("ottla storage undelete {url}{key} {}{choice}", request.command_flags),
+        name,
+    )
 }

@@ -3,11 +3,11 @@
 use hyper::StatusCode;
 use ottla_engine::{
     AddPartitionsError, AlterError, CreateError, DeleteError, SecurityError, TrimError, TrimFailure,
+    broker::operator::OperatorError,
     coordinator::{classic::Refusal, transaction},
     groups::GroupError,
-    operator::OperatorError,
+    queues::workers::WorkError,
     transactions::TransactionError,
-    workers::WorkError,
 };
 use ottla_monitor::Unavailable;
 use ottla_storage::{AppendError, ReadError, StateStoreError};

@@ -1,16 +1,15 @@
 //! Lists, describes and deletes groups.
 
 use ottla_engine::{
+    admin::queues::{check_has_no_marks, delete_group},
     coordinator::{
         InstanceId, MemberId,
         consumer::{EmbeddedProtocol, NamedPartitions},
         share,
     },
-    delivery::MARK_PREFIX,
     groups::{GroupDescription, GroupError},
     lag::{GroupLag, Position, Reading, TopicLag, Total, UNKNOWN_STATE, by_topic, positions},
-    queue_admin::{check_has_no_marks, delete_group},
-    queues::{named_outcomes, sum_outcomes},
+    queues::{delivery::RESEND_GROUP_PREFIX, named_outcomes, sum_outcomes},
     rules::{Operation, ResourceKind},
 };
 use ottla_monitor::{LagSnapshot, PEER_TIMEOUT};
@@ -218,7 +217,7 @@ fn item(id: &str, kind: GroupKind, state: &str, Counts { members, topics, total 
     let members = (state != UNKNOWN_STATE).then_some(members);
     let mut item =
         json!({ "id": id, "type": kind.name(), "state": state, "members": members, "topics": topics });
-    if id.starts_with(MARK_PREFIX) {
+    if id.starts_with(RESEND_GROUP_PREFIX) {
         item["internal"] = true.into();
     }
     with_lag(total, item)

@@ -1,11 +1,13 @@
-//! The routes for the workers of a queue. The rules are in the engine's [`workers`](ottla_engine::workers).
+//! The routes for the workers of a queue. The rules are in the engine's [`workers`](ottla_engine::queues::workers).
 
 use std::{fmt::Write, time::Duration};
 
 use ottla_engine::{
-    queues::FailureNote,
+    queues::{
+        FailureNote,
+        workers::{Receipt, Received, Verdict},
+    },
     rules::{Operation, ResourceKind},
-    workers::{Receipt, Received, Verdict},
 };
 use serde::Deserialize;
 use serde_json::json;

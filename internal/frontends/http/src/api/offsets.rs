@@ -5,10 +5,10 @@ use std::{collections::HashMap, pin::Pin, sync::Arc};
 use hyper::StatusCode;
 use ottla_engine::{
     Broker, Topic,
+    admin::queues::{check_has_no_marks, check_no_job_is_held},
     coordinator::consumer::CommitVia,
     groups::{CommitClaim, GroupDescription, GroupError},
     lag::{Position, Reading},
-    queue_admin::{check_has_no_marks, check_no_job_is_held},
     rules::{Operation, ResourceKind},
 };
 use ottla_health::reset::{Change, Move, Standing, scope};

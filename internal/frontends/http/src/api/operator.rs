@@ -1,6 +1,6 @@
 //! The sessions and retained messages of MQTT, and the connections of a user. The engine answers these calls.
 
-use ottla_engine::operator::{OperatorCall, Paging, SessionName, SessionQuery};
+use ottla_engine::broker::operator::{OperatorCall, Paging, SessionName, SessionQuery};
 use serde_json::{Value, json};
 
 use super::complete;

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use hyper::StatusCode;
 use ottla_engine::{
     Broker,
-    delivery::{OpenLetters, count_open_letters},
+    admin::queues::{self, JobBound, PurgePlan, Purged, QueueAdminError},
     groups::GroupDescription,
     lag::{GroupLag, Total, UNKNOWN_STATE},
-    queue_admin::{self, JobBound, PurgePlan, Purged, QueueAdminError},
-    queues::Progress,
+    queues::{
+        Progress,
+        delivery::{OpenLetters, count_open_letters},
+    },
     rules::{Operation, ResourceKind},
     settings::{DELIVERY_PAUSED, SettingChange, SettingChanges},
 };
@@ -141,7 +143,7 @@ pub(crate) async fn purge(request: Request) -> Answer {
         if dry_run {
             return plan_purge(&request).await;
         }
-        let outcome = queue_admin::purge(
+        let outcome = queues::purge(
             request.broker(),
             request.requester(),
             queue,
@@ -180,7 +182,7 @@ pub(crate) async fn purge(request: Request) -> Answer {
 
 /// Joins the plans of all brokers.
 async fn plan_purge(request: &Request) -> Answer {
-    let mut plan = queue_admin::plan_purge(request.broker(), &request.names[0], &checker(request)).await?;
+    let mut plan = queues::plan_purge(request.broker(), &request.names[0], &checker(request)).await?;
     if request.is_part() {
         return Reply::of(&plan);
     }
@@ -204,7 +206,7 @@ pub(crate) async fn delete(request: Request) -> Answer {
         check_coordinates(&request, queue)?;
         let confirm = confirm.unwrap_or(Confirm::Any(true));
         if dry_run || confirm.needs_plan() {
-            let parts = queue_admin::deletion_plan(broker, groups, queue, &check).await?;
+            let parts = queues::deletion_plan(broker, groups, queue, &check).await?;
             let is_named = |name: &str| dry_run || topics.iter().any(|it| it == name);
             let going = parts.iter().filter(|it| it.kept_because.is_none() && is_named(&it.topic));
             let going = Vec::from_iter(going.filter_map(|it| broker.topics().named(&it.topic).cloned()));
@@ -218,8 +220,7 @@ pub(crate) async fn delete(request: Request) -> Answer {
             }
         }
         let audit = |change: &str, name: &str| request.audit(change, &name);
-        let parts =
-            queue_admin::delete(broker, groups, queue, &topics, &check, request.requester(), &audit).await;
+        let parts = queues::delete(broker, groups, queue, &topics, &check, request.requester(), &audit).await;
         request.services.renew_groups().await;
         Ok(Reply::json(&json!({ "topics": parts? })))
     }))

@@ -2,8 +2,8 @@
 
 use hyper::StatusCode;
 use ottla_engine::{
-    delivery::{ScheduleCall, ScheduleError},
-    operator::OperatorError,
+    broker::operator::OperatorError,
+    queues::delivery::{ScheduleCall, ScheduleError},
     rules::ResourceKind,
 };
 use serde::Deserialize;

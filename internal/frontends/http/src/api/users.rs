@@ -2,8 +2,9 @@
 
 use hyper::StatusCode;
 use ottla_engine::{
-    UserChange, credentials,
-    operator::OperatorCall,
+    UserChange,
+    broker::operator::OperatorCall,
+    credentials,
     rules::{Mechanism, Operation, ResourceKind, check_password, check_user_name},
 };
 use serde::Deserialize;

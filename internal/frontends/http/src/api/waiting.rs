@@ -1,7 +1,7 @@
 //! The scheduled records and dead letters that have not reached their topics yet.
 
 use ottla_engine::{
-    delivery::{Obstacle, Waiting},
+    queues::delivery::{Obstacle, Waiting},
     rules::ResourceKind,
 };
 use ottla_monitor::waiting_kind;

@@ -6,7 +6,7 @@ use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::{Buf, Bytes};
 use hyper::StatusCode;
-use ottla_engine::{Broker, workers::LeaderCall};
+use ottla_engine::{Broker, queues::workers::LeaderCall};
 use ottla_monitor::{Answers, Asking, Missing, PEER_TIMEOUT, Peers, Report, SentAlerts, Share, other_nodes};
 use ottla_storage::{BoxFuture, PeerError, PeerService};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

@@ -9,7 +9,7 @@ use std::{
 use ottla_engine::{
     Broker, Topic,
     lag::{Backlog, first_unread_time},
-    read::look_up_all,
+    topics::read::look_up_all,
 };
 use ottla_monitor::{Extent, Missing, PEER_TIMEOUT};
 use ottla_records::{Offset, TimestampMs};

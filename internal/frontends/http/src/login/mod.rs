@@ -18,7 +18,7 @@ use hyper::{
     header::{HeaderValue, SET_COOKIE, WWW_AUTHENTICATE},
     http::request::Parts,
 };
-use ottla_engine::{Broker, metrics::Listed};
+use ottla_engine::{Broker, diagnostics::metrics::Listed};
 use ottla_network::{Attempt, Login, TokenCheck, TokenUser};
 use serde::Deserialize;
 use serde_json::json;

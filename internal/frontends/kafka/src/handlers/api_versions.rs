@@ -7,7 +7,7 @@
 //! only see that the feature is in use.
 
 use bytes::Bytes;
-use ottla_engine::metrics::ClientNames;
+use ottla_engine::diagnostics::metrics::ClientNames;
 use ottla_protocol::{
     ApiKey, ErrorCode, KEEP_OFFSETS, PROCESS_ID,
     messages::api_versions::{

@@ -2,7 +2,7 @@
 //! that is listed several times gets one result.
 
 use ottla_engine::{
-    queue_admin::delete_group,
+    admin::queues::delete_group,
     rules::{Operation, ResourceKind},
 };
 use ottla_protocol::{

@@ -1,14 +1,14 @@
 //! DescribeCluster (60), versions 0 to 2: returns the brokers and the cluster id (KIP-700).
 //!
-//! Ottla's command line also sends [its own calls](ottla_engine::operator) in a tagged field of this request. The field can
+//! Ottla's command line also sends [its own calls](ottla_engine::broker::operator) in a tagged field of this request. The field can
 //! instead have `registry METHOD TARGET`, a line feed and a body. The schema registry answers with a status, a line feed and a body.
 
 use bytes::Bytes;
 use ottla_engine::{
-    operator::{OperatorCall, OperatorError},
+    broker::operator::{OperatorCall, OperatorError},
+    records::schemas::RegistryUser,
     registry,
     rules::Operation,
-    schemas::RegistryUser,
 };
 use ottla_protocol::{
     ErrorCode, OPERATOR_CALL,
@@ -97,9 +97,9 @@ async fn answer_call(context: &Context, json: &[u8]) -> Result<Value, CallError>
     require(context, operation, kind, name)?;
     match call {
         OperatorCall::Conditions => {
-            context.broker().monitor().measure().await;
+            context.broker().condition_checks().measure().await;
             let sees = |kind, name: &str| context.allows_silently(Operation::Describe, kind, name);
-            Ok(serde_json::json!(context.broker().monitor().health(&sees)))
+            Ok(serde_json::json!(context.broker().condition_checks().health(&sees)))
         }
         // A task audits the change even if the connection closes.
         OperatorCall::Kick(_)

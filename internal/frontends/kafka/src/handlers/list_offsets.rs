@@ -11,15 +11,15 @@
 //!
 //! Version 0 gets a list of offsets: the starts of the newest segments that are not newer than the time. From
 //! version 4 on, an offset comes with its leader epoch (KIP-320). For consumers of committed records, the log ends at
-//! the last stable offset. A consumer that would skip records gets [an earlier offset](ottla_engine::positions) for -1.
+//! the last stable offset. A consumer that would skip records gets [an earlier offset](ottla_engine::consumers::start_positions) for -1.
 
 use std::sync::Arc;
 
 use ottla_engine::{
-    positions::Consumer,
-    read::{Isolation, look_up_all},
+    consumers::start_positions::Consumer,
+    lag::review::{count_losses_first, note_end},
     rules::{Operation, ResourceKind},
-    unread::{count_losses_first, note_end},
+    topics::read::{Isolation, look_up_all},
 };
 use ottla_protocol::{
     EncodeError, ErrorCode,

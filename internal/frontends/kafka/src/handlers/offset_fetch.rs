@@ -7,7 +7,7 @@
 //! Kafka still supports this old habit. With `require_stable`, a partition gets UNSTABLE_OFFSET_COMMIT while an
 //! open transaction has an offset for it (KIP-447).
 //!
-//! A requested partition without a commit gets the group's [position](ottla_engine::positions), if it has one.
+//! A requested partition without a commit gets the group's [position](ottla_engine::consumers::start_positions), if it has one.
 //! A commit in the [gap](ottla_storage::gaps) of a restore is answered as the gap's end, so that Kafka's tools show no false lag.
 //!
 //! Offsets come with the metadata that clients stored with them. To keep responses in proportion to requests,
@@ -20,8 +20,8 @@ use ottla_engine::{
     Topics,
     coordinator::{MemberEpoch, MemberId},
     groups::{FetchClaim, GroupError},
+    lag::review::note_start,
     rules::{Operation, ResourceKind},
-    unread::note_start,
 };
 use ottla_protocol::{
     EncodeError, ErrorCode, Str, WITH_POSITIONS,

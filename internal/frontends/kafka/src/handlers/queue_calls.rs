@@ -1,5 +1,5 @@
 //! The calls of the command line about queues and offsets. They arrive in a tagged field of DescribeCluster, like
-//! [an operator's calls](ottla_engine::operator), but their permissions depend on the topics that they find.
+//! [an operator's calls](ottla_engine::broker::operator), but their permissions depend on the topics that they find.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,12 +8,17 @@ use std::{
 };
 
 use ottla_engine::{
-    delivery::{LetterChoice, ResendError, ScheduleCall, count_open_letters, letter_json},
-    operator::{OperatorError, PAGE_ITEMS_MAX},
-    queue_admin::{self, JobBound, QueueAdminError, prepare_letters},
-    queues::{Progress, named_outcomes},
+    admin::{
+        queues::{self, JobBound, QueueAdminError, prepare_letters},
+        undelete::{self, UndeleteCall},
+    },
+    broker::operator::{OperatorError, PAGE_ITEMS_MAX},
+    queues::{
+        Progress,
+        delivery::{LetterChoice, ResendError, ScheduleCall, count_open_letters, letter_json},
+        named_outcomes,
+    },
     rules::{CLUSTER, Operation, ResourceKind},
-    undelete::{self, UndeleteCall},
 };
 use ottla_protocol::ErrorCode;
 use ottla_storage::{
@@ -133,7 +138,7 @@ pub(super) async fn answer(context: &Context, call: QueueCall) -> Result<Value, 
         QueueCall::OffsetGaps(topics) => Ok(offset_gaps(context, &topics)),
         QueueCall::PurgeQueue(group) => complete(purge(context.clone(), group, None)).await,
         QueueCall::PlanPurge(group) => {
-            Ok(json!(queue_admin::plan_purge(context.broker(), &group, &checker(context)).await?))
+            Ok(json!(queues::plan_purge(context.broker(), &group, &checker(context)).await?))
         }
         QueueCall::PurgePlanned(group, bounds) => complete(purge(context.clone(), group, Some(bounds))).await,
         QueueCall::DeleteQueue(group, topics) => complete(delete(context.clone(), group, topics)).await,
@@ -211,14 +216,9 @@ async fn describe(context: &Context, group: &str) -> Result<Value, CallError> {
 }
 
 async fn purge(context: Context, group: String, bounds: Option<Vec<JobBound>>) -> Result<Value, CallError> {
-    let outcome = queue_admin::purge(
-        context.broker(),
-        context.requester(),
-        &group,
-        bounds.as_deref(),
-        &checker(&context),
-    )
-    .await;
+    let outcome =
+        queues::purge(context.broker(), context.requester(), &group, bounds.as_deref(), &checker(&context))
+            .await;
     match &outcome {
         Ok(purged) if purged.purged_partitions > 0 => context.audit_change("purged a queue", &group),
         Err(QueueAdminError::Unavailable(_)) => context.audit_change("may have purged a queue", &group),
@@ -234,12 +234,11 @@ async fn delete(context: Context, group: String, agreed: Option<Vec<String>>) ->
         return Ok(Value::Null);
     }
     let Some(agreed) = agreed else {
-        return Ok(json!(queue_admin::deletion_plan(broker, &context.groups, &group, &check).await?));
+        return Ok(json!(queues::deletion_plan(broker, &context.groups, &group, &check).await?));
     };
     let audit = |change: &str, name: &str| context.audit_change(change, &name);
     Ok(json!(
-        queue_admin::delete(broker, &context.groups, &group, &agreed, &check, context.requester(), &audit)
-            .await?
+        queues::delete(broker, &context.groups, &group, &agreed, &check, context.requester(), &audit).await?
     ))
 }
 
@@ -280,15 +279,8 @@ async fn plan_letters(context: &Context, group: &str, discards: bool) -> Result<
     let check = checker(context);
     let sees = |id: &str| context.allows_silently(Operation::Describe, ResourceKind::Group, id);
     let deadline = Instant::now() + COUNT_PATIENCE;
-    let plan = queue_admin::plan_letters(
-        context.broker(),
-        &context.groups,
-        group,
-        &check,
-        &sees,
-        discards,
-        deadline,
-    );
+    let plan =
+        queues::plan_letters(context.broker(), &context.groups, group, &check, &sees, discards, deadline);
     Ok(json!(plan.await?))
 }
 

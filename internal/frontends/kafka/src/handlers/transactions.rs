@@ -1,6 +1,6 @@
 //! The parts that the handlers of transactions share: the isolation level, and the error codes that each version knows.
 
-use ottla_engine::{read::Isolation, transactions::TransactionError};
+use ottla_engine::{topics::read::Isolation, transactions::TransactionError};
 use ottla_protocol::ErrorCode;
 
 use crate::{context::Call, errors};

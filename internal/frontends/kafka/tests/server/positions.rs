@@ -1,4 +1,4 @@
-//! Where a group starts without a valid commit: the rules of [`ottla_engine::positions`] as clients meet them, and then
+//! Where a group starts without a valid commit: the rules of [`ottla_engine::consumers::start_positions`] as clients meet them, and then
 //! the behavior that stays as in Kafka. The clock moves by hand.
 
 use std::{sync::Arc, time::Duration};

@@ -12,7 +12,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_engine::{partition_for, read::Isolation, records::PageRequest};
+use ottla_engine::{partition_for, records::PageRequest, topics::read::Isolation};
 use ottla_protocol::{
     ErrorCode,
     messages::{

@@ -1,6 +1,6 @@
 //! Jobs that fail: late accepts, crashes, outages, and more jobs in back-off than a window holds.
 
-use ottla_engine::{coordinator::share::Counts, share_rows};
+use ottla_engine::{coordinator::share::Counts, groups::share_rows};
 use ottla_protocol::{ErrorCode, FAILURE_NOTES};
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{QueueChange, RouteSummary, ShareRow, gaps::Gaps};

@@ -188,7 +188,7 @@ fn a_large_loss_stays_listed_among_hundreds_of_small_ones() {
         all.find(|it| it.cause.code == "records-lost")
             .map(|it| (it.cases.len(), it.left_out, it.fingerprints.len()))
     };
-    // The notebook has 300 losses, and knows that there were more.
+    // The consumer history has 300 losses, and knows that there were more.
     assert_eq!(counts(), Some((100, 201, 200)));
     site.wait(26 * HOUR);
     assert_eq!(counts(), Some((0, 0, 0)));

@@ -4,8 +4,9 @@ use std::{collections::VecDeque, future::poll_fn, rc::Rc, sync::Arc, time::Durat
 
 use ottla_budget::RAISE_BUDGET;
 use ottla_engine::{
-    Refused, RefusedFor, headroom,
-    metrics::{ClientNames, Listed},
+    Refused, RefusedFor,
+    diagnostics::metrics::{ClientNames, Listed},
+    headroom,
     rules::ANONYMOUS,
 };
 use ottla_mqtt_protocol::{Connect, Property, Reason, Version, encode, websocket::PONG};

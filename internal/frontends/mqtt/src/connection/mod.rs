@@ -27,7 +27,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_engine::metrics::{ClientNames, Listed};
+use ottla_engine::diagnostics::metrics::{ClientNames, Listed};
 use ottla_mqtt_protocol::{Ack, DecodeError, Packet, Property, Reason, Version, encode, websocket::PONG};
 use ottla_network::PROGRESS_BYTES;
 use ottla_network::{Accepted, OpenConnection};

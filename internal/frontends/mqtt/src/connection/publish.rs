@@ -7,7 +7,7 @@ use std::{
 };
 
 use ottla_budget::RAISE_BUDGET;
-use ottla_engine::{Refused, RefusedFor, metrics::ClientNames, without_record};
+use ottla_engine::{Refused, RefusedFor, diagnostics::metrics::ClientNames, without_record};
 use ottla_mqtt_protocol::{Ack, Publish, QoS, Reason, Version, encode, names};
 use ottla_storage::conditions::{
     Case, CommandKind, Named,

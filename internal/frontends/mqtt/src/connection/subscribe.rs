@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ottla_budget::RAISE_BUDGET;
-use ottla_engine::failures::UNDELIVERED_RECORDS;
+use ottla_engine::services::failures::UNDELIVERED_RECORDS;
 use ottla_mqtt_protocol::{
     Ack, Filters, Property, QoS, Reason, RetainHandling, Version,
     encode::{self, PublishHead},

@@ -38,7 +38,7 @@ use std::{
     sync::Arc,
 };
 
-use ottla_engine::{failures::UNDELIVERED_RECORDS, metrics::MqttMetrics};
+use ottla_engine::{diagnostics::metrics::MqttMetrics, services::failures::UNDELIVERED_RECORDS};
 use ottla_mqtt_protocol::{FilterTree, Options};
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{

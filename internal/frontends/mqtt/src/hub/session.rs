@@ -4,7 +4,7 @@ use std::{
     borrow::Cow, cell::Cell, collections::VecDeque, net::IpAddr, ops::Range, rc::Rc, sync::Arc, task::Waker,
 };
 
-use ottla_engine::metrics::Connection;
+use ottla_engine::diagnostics::metrics::Connection;
 use ottla_mqtt_protocol::{Options, Properties, Publish, QoS, Reason, names::SHARED};
 use ottla_records::TimestampMs;
 use tokio::time::Instant;

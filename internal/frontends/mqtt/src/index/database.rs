@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use ottla_engine::temporary_database;
+use ottla_engine::services::temporary_database;
 use ottla_records::TimestampMs;
 use rusqlite::{Connection, Params, Result};
 

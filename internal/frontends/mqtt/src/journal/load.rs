@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, error::Error, ops::Range, sync::Arc};
 
 use ottla_budget::INLINE_BYTES;
 use ottla_engine::{
-    read::Isolation,
     records::{PageRequest, RecordReader},
+    topics::read::Isolation,
 };
 use ottla_mqtt_protocol::names;
 use ottla_records::{LogId, Offset, TimestampMs};

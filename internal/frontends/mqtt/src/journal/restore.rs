@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, error::Error, time::Duration};
 
-use ottla_engine::failures::SKIPPED_RECORDS;
+use ottla_engine::services::failures::SKIPPED_RECORDS;
 use ottla_records::{LogId, Offset};
 use ottla_storage::{ReadError, conditions::Case};
 use tokio::time::sleep;

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, io::ErrorKind, net::TcpStream, sync::Arc, threa
 
 use ottla_engine::{
     MQTT_STATE_TOPIC,
-    operator::{OperatorCall, Paging, SessionName},
+    broker::operator::{OperatorCall, Paging, SessionName},
 };
 use ottla_mqtt::{Route, Routes};
 use ottla_records::{ProducerEpoch, ProducerId, Sequence};

@@ -1,4 +1,4 @@
-//! `ottla queue pause`, `resume`, `purge` and `delete`. `ottla_engine::queue_admin` has the rules of the last two.
+//! `ottla queue pause`, `resume`, `purge` and `delete`. `ottla_engine::admin::queues` has the rules of the last two.
 
 use ottla_client::{Admin, admin::ConfigResource};
 use serde::Deserialize;

@@ -1,4 +1,4 @@
-//! Sends the calls that a single broker answers since 0.6.0. `ottla_engine::undelete` defines their JSON.
+//! Sends the calls that a single broker answers since 0.6.0. `ottla_engine::admin::undelete` defines their JSON.
 
 use std::ops::Range;
 

@@ -25,7 +25,7 @@ pub enum State {
     Delayed(Duration),
     /// It is locked until this time.
     Held(Holder, Duration),
-    /// It is finished as soon as `delivery/dead_letters.rs` in the engine has stored its dead letter.
+    /// It is finished as soon as `queues/delivery/dead_letters.rs` in the engine has stored its dead letter.
     Dead(Cause),
     Finished,
     /// The runs of these offsets are in the store. Such a run is never split.

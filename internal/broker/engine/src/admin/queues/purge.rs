@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::{Check, QueueAdminError, check_protection, sources, unavailable};
 use crate::{
     Broker, Requester, Topic,
-    diagnostics::limited_log::quoted,
     queues::{Progress, QueueError},
+    quoted,
 };
 
 /// This many partitions share their commits.

@@ -184,6 +184,28 @@ impl PairKey {
 }
 
 impl Loss {
+    /// A loss that is news, and whose number is complete.
+    pub(crate) fn new(
+        group: Option<&str>,
+        topic: &str,
+        id: TopicId,
+        cause: LossCause,
+        records: u64,
+        at: i64,
+    ) -> Self {
+        Self {
+            group: group.map(|it| ottla_health::shortened(it).into()),
+            topic: topic.into(),
+            topic_id: id.0,
+            cause,
+            records,
+            is_partial: false,
+            at,
+            reported_at: at,
+            reported_records: records,
+        }
+    }
+
     pub(crate) fn is_forgotten(&self, now: i64) -> bool {
         now.saturating_sub(self.at) > LOSS_MEMORY_MS
     }
@@ -333,17 +355,7 @@ mod tests {
     fn a_full_list_keeps_the_large_and_the_new_losses_and_first_drops_those_that_are_no_news() {
         let mut contents = Contents::default();
         let mut lose = |group: &str, records, at| {
-            let loss = Loss {
-                group: Some(group.into()),
-                topic: "t".into(),
-                topic_id: [1; 16],
-                cause: LossCause::Retention,
-                records,
-                is_partial: false,
-                at,
-                reported_at: at,
-                reported_records: records,
-            };
+            let loss = Loss::new(Some(group), "t", TopicId([1; 16]), LossCause::Retention, records, at);
             contents.apply(&Change::Lost(loss, i64::MAX));
         };
         lose("old", 9000, 0);
@@ -363,17 +375,7 @@ mod tests {
     #[test]
     fn the_losses_of_a_stopped_group_are_news_once_and_those_of_a_running_one_each_time() {
         let lose = |contents: &mut Contents, at, committed_at| {
-            let loss = Loss {
-                group: Some("g".into()),
-                topic: "t".into(),
-                topic_id: [1; 16],
-                cause: LossCause::Retention,
-                records: 10,
-                is_partial: false,
-                at,
-                reported_at: at,
-                reported_records: 10,
-            };
+            let loss = Loss::new(Some("g"), "t", TopicId([1; 16]), LossCause::Retention, 10, at);
             contents.apply(&Change::Lost(loss, committed_at));
             *contents = serde_json::from_str(&serde_json::to_string(contents).unwrap()).unwrap();
             let [loss] = &contents.losses[..] else { panic!("{contents:?}") };

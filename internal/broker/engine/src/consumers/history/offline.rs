@@ -1,6 +1,5 @@
 //! Notes a deletion of topics while no broker runs. The next start then reports the losses of their groups.
 
-use ottla_health::shortened;
 use ottla_records::TimestampMs;
 use ottla_storage::{
     GroupStore, NOTE_SETTING, ORDER_TOPIC, SettingStore, StateStoreError, StoredSettings, TopicRow,
@@ -8,7 +7,7 @@ use ottla_storage::{
 };
 
 use super::contents::{Change, Contents, Deletion, Loss, LossCause, NOTE};
-use crate::{consumers::stored_groups::StoredGroups, metadata::internal_topics::RESEND_GROUP_PREFIX};
+use crate::{consumers::StoredGroups, metadata::internal_topics::RESEND_GROUP_PREFIX};
 
 /// How many groups are listed at a time. An id can have 32 KiB.
 const GROUP_PAGE: usize = 64;
@@ -42,18 +41,8 @@ pub async fn note_offline_deletion(
             if group.id.starts_with(RESEND_GROUP_PREFIX) {
                 continue;
             }
-            let loss = Loss {
-                group: Some(shortened(&group.id).into()),
-                topic: topic.name.clone(),
-                topic_id: topic.id.0,
-                cause: LossCause::DeletedTopic,
-                records: 0,
-                is_partial: true,
-                at,
-                reported_at: at,
-                reported_records: 0,
-            };
-            contents.apply(&Change::Lost(loss, i64::MAX));
+            let loss = Loss::new(Some(&group.id), &topic.name, topic.id, LossCause::DeletedTopic, 0, at);
+            contents.apply(&Change::Lost(Loss { is_partial: true, ..loss }, i64::MAX));
         }
     }
     let text = serde_json::to_string(&contents)

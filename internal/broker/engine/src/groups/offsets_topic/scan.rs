@@ -14,7 +14,7 @@ use super::{
     format::{self, GroupMetadata},
     published::{Published, STEP_BYTES, STEP_RECORDS},
 };
-use crate::{consumers::stored_groups::StoredGroups, groups::is_visible};
+use crate::{consumers::StoredGroups, groups::is_visible};
 
 /// How many groups or offsets one call of the store returns.
 const PAGE: usize = 250;

@@ -74,8 +74,7 @@ impl Reviewer<'_> {
         let tolerance_ms = Habit::tolerance_ms(usual_pause, self.stuck_after_ms);
         let old_work = observed.iter().filter_map(|it| it.tracked.wait.old_work(now)).min();
         let is_held_back = self.is_held_back(group, facts);
-        let is_suspect =
-            |it: &Observed<'_>| it.observation.lag() > 0 || it.tracked.wait.verdict() != Verdict::Healthy;
+        let is_suspect = |it: &Observed<'_>| it.lag() > 0 || it.tracked.wait.verdict() != Verdict::Healthy;
         let has_waited =
             |it: &Observed<'_>| it.tracked.wait.age_ms(now) >= limits.patience_ms(self.stuck_after_ms);
         let members = match observed.iter().any(|it| is_suspect(it) && has_waited(it)) {
@@ -116,7 +115,7 @@ impl Reviewer<'_> {
             is_stopped: verdict == Verdict::Stuck
                 && !runs
                 && tracked.wait.still_ms(now) > tolerance_ms + WARNING_MS,
-            records: observed.iter().map(|it| it.observation.lag()).fold(0, i64::saturating_add),
+            records: observed.iter().map(|it| it.lag()).fold(0, i64::saturating_add),
             is_partial: !topic.partitions.iter().all(|log| env.ownership.leads(log)),
             waited_ms,
             risk: risk.filter(|_| has_lost != Some(true)),
@@ -151,9 +150,8 @@ impl Reviewer<'_> {
         if Some(usual_pause) != known {
             history.change(Change::UsualPause(key, Some(usual_pause)));
         }
-        let pauses = observed
-            .iter()
-            .any(|it| it.observation.lag() > 0 && it.tracked.wait.age_ms(now) >= self.stuck_after_ms);
+        let pauses =
+            observed.iter().any(|it| it.lag() > 0 && it.tracked.wait.age_ms(now) >= self.stuck_after_ms);
         if group.has_members && !pauses && pause_ms.is_none() {
             self.running_since.entry(key).or_insert(now);
         } else {
@@ -243,7 +241,7 @@ impl Reviewer<'_> {
                     false
                 }
             });
-        let mut waiting = observed.iter().filter(|it| it.observation.lag() > 0).peekable();
+        let mut waiting = observed.iter().filter(|it| it.lag() > 0).peekable();
         if waiting.peek().is_some() {
             let keeps_up = runs && waiting.any(|it| it.tracked.wait.has_moved());
             let explanation =

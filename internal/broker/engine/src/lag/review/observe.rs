@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     consumers::history::{Basis, PairKey, Tracked},
-    diagnostics::limited_log::quoted,
+    quoted,
     topics::read::{Unread, first_after, first_unread},
 };
 
@@ -35,6 +35,12 @@ pub(super) struct Observed<'a> {
     pub(super) observation: Look,
     pub(super) lost: u64,
     pub(super) skipped: u64,
+}
+
+impl Observed<'_> {
+    pub(super) fn lag(&self) -> i64 {
+        self.observation.lag()
+    }
 }
 
 impl Reviewer<'_> {

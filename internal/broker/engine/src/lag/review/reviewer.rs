@@ -21,9 +21,9 @@ use super::{
 use crate::{
     Broker, Topic, Topics,
     consumers::{
+        StoredGroups,
         fetch_positions::POSITION_BYTES,
         history::{Basis, Change, GroupKey, LossCause, PairKey, Tracked},
-        stored_groups::StoredGroups,
     },
     groups::GroupSettings,
     metadata::internal_topics::RESEND_GROUP_PREFIX,

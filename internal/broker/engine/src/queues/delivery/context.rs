@@ -9,10 +9,9 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::producers::Producers;
 use crate::{
-    Catalog, Controller, Env,
+    Catalog, Controller, Env, WaitingRecords,
     queues::Queues,
     records::{RecordReader, RecordWriter},
-    topics::waiting_records::WaitingRecords,
     transactions::Transactions,
 };
 

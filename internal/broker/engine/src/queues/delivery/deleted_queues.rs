@@ -7,8 +7,8 @@ use tokio::time::{Instant, sleep};
 
 use super::{context::Delivery, routes::Obstacle};
 use crate::{
-    diagnostics::limited_log::quoted,
     metadata::route_sources::{JobTopic, Outgoing, is_retry},
+    quoted,
 };
 
 /// How long a deletion waits for the letters that are on their way to a topic that stays.

@@ -63,7 +63,7 @@ pub use self::{
     scheduled::{ScheduleCall, ScheduleError},
 };
 pub use crate::metadata::internal_topics::RESEND_GROUP_PREFIX;
-use crate::records::{BatchAppender, log_watch::Watcher};
+use crate::{Watcher, records::BatchAppender};
 
 impl Delivery {
     /// Never returns.

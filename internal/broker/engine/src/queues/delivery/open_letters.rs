@@ -20,7 +20,7 @@ use super::{
     marks::Mark,
     resend::{LetterBound, ResendError},
 };
-use crate::{Topic, consumers::stored_groups::StoredGroups, topics::read::Isolation};
+use crate::{Topic, consumers::StoredGroups, topics::read::Isolation};
 
 /// The open letters of a queue in some partitions of its dead-letter topic. Its JSON passes between programs.
 #[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]

@@ -12,10 +12,10 @@ use tokio::time::sleep;
 
 use super::{context::Delivery, copies, letter};
 use crate::{
-    Topic,
+    Topic, Watcher,
     metadata::ownership::ShardWatch,
     queues::{QueueError, start_at},
-    records::{log_watch::Watcher, schemas::due_time},
+    records::schemas::due_time,
     services::failures::SKIPPED_RECORDS,
     topics::read::Isolation,
 };

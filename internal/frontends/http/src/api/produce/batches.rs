@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_budget::Reservation;
 use ottla_engine::{
     Broker, RefusedFor, Topic,
-    schemas::{RegistryUser, ValidationError, Validator},
+    records::schemas::{RegistryUser, ValidationError, Validator},
 };
 use ottla_records::{BatchBuilder, NewHeader, NewRecord, Offset, ProduceLimits, TimestampMs};
 use serde_json::value::RawValue;

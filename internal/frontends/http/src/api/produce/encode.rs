@@ -7,8 +7,8 @@ use std::{borrow::Cow, collections::HashMap, sync::Arc, time::Duration};
 use ottla_budget::RAISE_BUDGET;
 use ottla_engine::{
     Broker,
+    records::schemas::RegistryUser,
     registry::{self, Version, find_version},
-    schemas::RegistryUser,
 };
 use ottla_schema::{Part, Writer};
 use serde_json::value::RawValue;

@@ -25,8 +25,8 @@ use std::sync::Arc;
 
 use ottla_engine::{
     Topic,
+    records::schemas::RegistryUser,
     rules::{Operation, ResourceKind},
-    schemas::RegistryUser,
 };
 
 pub(crate) use self::report::Reporter;

@@ -5,7 +5,7 @@ use std::{
     str::FromStr,
 };
 
-use ottla_engine::{Topic, read::Isolation};
+use ottla_engine::{Topic, topics::read::Isolation};
 use ottla_records::{TimestampMs, TopicId};
 use ottla_schema::ProtobufChoice;
 use ottla_search::{Case, Encoding, Key, Pattern, Scope, parse_time};

@@ -4,8 +4,8 @@ use std::{collections::HashMap, sync::Arc};
 
 use ottla_engine::{
     Topic,
+    records::schemas::RegistryUser,
     registry::{Definition, Digest, Error, Registry, readable_subjects},
-    schemas::RegistryUser,
 };
 use ottla_schema::{Part, SchemaName};
 use tokio::runtime::Handle;

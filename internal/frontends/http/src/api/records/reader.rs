@@ -10,7 +10,7 @@ use hyper::StatusCode;
 use ottla_budget::{Reservation, Worker, as_own_holder};
 use ottla_engine::{
     Broker, Topic,
-    read::{Covered, Isolation, VisibleRead, is_aborted, read_visible},
+    topics::read::{Covered, Isolation, VisibleRead, is_aborted, read_visible},
 };
 use ottla_records::{BatchHeader, Offset, Record, RecordBatch};
 use ottla_storage::{

@@ -8,7 +8,7 @@ use std::{collections::BinaryHeap, mem, ops::Range, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_budget::{Budget, Reservation};
-use ottla_engine::{Broker, Topic, read::Isolation};
+use ottla_engine::{Broker, Topic, topics::read::Isolation};
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::TimeQuery;
 use serde_json::{Value, json};

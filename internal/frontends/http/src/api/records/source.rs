@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_engine::{Followed, Topic, read::lookups_at_once, rules::Operation};
+use ottla_engine::{Followed, Topic, rules::Operation, topics::read::lookups_at_once};
 use ottla_monitor::PEER_TIMEOUT;
 use ottla_records::TopicId;
 use tokio::time::timeout;

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use ottla_engine::read::AbortedList;
+use ottla_engine::topics::read::AbortedList;
 use ottla_protocol::messages::fetch::FetchRequest;
 use ottla_records::{BatchHeader, Offset, batch::HEADER_SIZE};
 use ottla_storage::{Log, Read, ReadRequest, gaps::gaps_of};

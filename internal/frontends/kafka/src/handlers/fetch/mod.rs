@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use ottla_engine::REFRESH_INTERVAL;
+use ottla_engine::services::periodic::OFFSETS_TOPIC_SCAN;
 use ottla_protocol::{
     EncodeError,
     messages::fetch::{FetchRequest, FetchResponse},
@@ -85,7 +85,7 @@ async fn deadline(context: &Context, request: &FetchRequest, slots: &[Slot<'_>])
     let offsets_topic = context.broker().offsets_topic();
     if let Some(log) = slots.iter().flat_map(|slot| &slot.log).find(|log| offsets_topic.needs_refresh(log)) {
         Box::pin(offsets_topic.refresh(log)).await;
-        wait = wait.min(REFRESH_INTERVAL);
+        wait = wait.min(OFFSETS_TOPIC_SCAN);
     }
     Instant::now() + wait
 }

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use ottla_engine::{
-    positions::Consumer,
-    unread::{Fetched, count_losses_at_leaders, count_losses_first, note_fetch},
+    consumers::start_positions::Consumer,
+    lag::review::{Fetched, count_losses_at_leaders, count_losses_first, note_fetch},
 };
 use ottla_protocol::ErrorCode;
 

@@ -3,7 +3,9 @@
 
 use std::{sync::Arc, time::Duration, vec};
 
-use ottla_engine::read::{AbortedList, Isolation, list_aborted, look_up_all, read_committed, read_stored};
+use ottla_engine::topics::read::{
+    AbortedList, Isolation, list_aborted, look_up_all, read_committed, read_stored,
+};
 use ottla_protocol::messages::fetch::FetchRequest;
 use ottla_storage::{Log, PartialRead, Read, ReadError, ReadRequest};
 

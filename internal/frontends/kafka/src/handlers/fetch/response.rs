@@ -2,7 +2,7 @@
 
 use std::{mem, sync::Arc};
 
-use ottla_engine::read::AbortedList;
+use ottla_engine::topics::read::AbortedList;
 use ottla_protocol::{
     EncodeError, ErrorCode, Records,
     messages::fetch::{

@@ -7,8 +7,8 @@ use std::{
 
 use ottla_engine::{
     Topic,
+    admin::queues::check_no_job_is_held,
     groups::{GroupError, delete_share_offsets},
-    queue_admin::check_no_job_is_held,
     queues::Progress,
     rules::{Operation, ResourceKind},
 };

@@ -10,7 +10,7 @@ pub mod watch;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use ottla_cli_base::open_transactions::{self, OpenTransaction};
+use ottla_cli_shared::open_transactions::{self, OpenTransaction};
 use ottla_client::{
     Admin, Error, ErrorKind,
     admin::{

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use ottla_cli_base::open_transactions::Owner;
+use ottla_cli_shared::open_transactions::Owner;
 use ottla_health::transaction::{TRANSACTION_HANGING, TRANSACTION_LONG, excessive_age};
 
 use super::Commands;
