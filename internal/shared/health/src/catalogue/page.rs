@@ -24,7 +24,6 @@ const TAIL: &str = "
 
 A condition lists up to 100 cases, and counts the others. Half of the list is for the largest cases, and half for the newest. The log gets five new cases a minute, and repeats a lasting one hourly.
 While nobody asks, the broker measures every 10 s, and its disk, waiting records and dead letters every minute.
-`disk-filling` needs HTTP or alerts to be on.
 ";
 
 #[test]
