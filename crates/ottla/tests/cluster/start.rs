@@ -24,7 +24,7 @@ pub(super) fn check_refused(output: &Output, code: i32, advice: &str) {
 fn an_incomplete_configuration_is_refused_before_any_connection() {
     let database = "--cluster=postgres://me:secret@127.0.0.1:1/db";
     let bucket = "--bucket=s3://bucket/prefix";
-    let keys = S3Server::variables_at(([127, 0, 0, 1], 1).into());
+    let keys = S3Server::variables_at("127.0.0.1:1");
     for (arguments, keys, advice) in [
         (&["--set=cluster.bucket=s3://bucket/prefix"][..], &keys[..], "add --cluster"),
         (&[database, "--bucket=https://bucket"], &keys, "s3://BUCKET/PREFIX"),
