@@ -49,7 +49,7 @@ pub fn read(store: &Store, log: LogId, offset: i64, max_bytes: usize) -> Result<
 }
 
 pub fn assert_no_conditions(machine: &Machine, store: &Store) {
-    for code in ["file-unreadable", "backup-download-fails", "backup-object-unreadable"] {
+    for code in ["file-read-fails", "backup-download-fails", "backup-object-unreadable"] {
         assert_eq!(store.cases(code), [""; 0], "{code}");
     }
     assert_eq!(store.storage.damage().unwrap().damage.len(), 0);
@@ -226,7 +226,7 @@ fn the_sorter_gives_up_no_records_while_their_files_are_remote() {
         }
         fill(&store, logs[1], 60..100);
         assert!(matches!(read(&store, logs[1], 0, 1), Err(ReadError::Failed(_))));
-        assert_eq!(["backup-download-fails", "file-unreadable"].map(|code| store.cases(code).len()), [1, 0]);
+        assert_eq!(["backup-download-fails", "file-read-fails"].map(|code| store.cases(code).len()), [1, 0]);
         machine.sim.set_down(false);
         pass_seconds(90);
         assert_eq!(store.storage.sorting_metrics().unwrap().sealed_bytes, 0);

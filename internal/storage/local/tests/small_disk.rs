@@ -693,7 +693,7 @@ async fn an_unreadable_segment_and_the_retention_that_needs_it_show_until_it_is_
     small.logs[0].set_settings(LogSettings { retention_age: Some(Duration::from_secs(1)), ..expendable() });
     for expected in [[1, 1], [0, 0]] {
         let counts = || {
-            ["retention-fails", "file-unreadable"]
+            ["retention-fails", "file-read-fails"]
                 .map(|code| small.store.store.conditions().cases(code).len())
         };
         assert!(

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Comes before the file in a subject of [`FILE_UNREADABLE`], if the broker has failed to sort its records.
+/// Comes before the file in a subject of [`FILE_READ_FAILS`], if the broker has failed to sort its records.
 pub const SUBJECT_UNSORTED: &str = "unsorted records in ";
 
 rows! {
@@ -217,8 +217,8 @@ rows! {
         ends_after: AFTER_LOSS,
         doctor_check: Some(DoctorCheck::Disks),
     }
-    FILE_UNREADABLE {
-        code: "file-unreadable",
+    FILE_READ_FAILS {
+        code: "file-read-fails",
         severity: Problem,
         meaning: "reading a file fails for another reason than damage, or the broker cannot read [unsorted \
                   records](../internals/unsorted.md#damage) to move them into segments",

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, io, time::Duration};
 use ottla_records::{LogId, Offset};
 use ottla_storage::conditions::{
     Case, Conditions,
-    catalogue::{FILE_UNREADABLE, SUBJECT_UNSORTED},
+    catalogue::{FILE_READ_FAILS, SUBJECT_UNSORTED},
 };
 use ottla_storage_files::disk::RemoteError;
 use parking_lot::Mutex;
@@ -67,9 +67,9 @@ impl ReadFailures {
         failures.retain(|log, failure| next_to_flush(*log) == Some(failure.offset));
         let cases = || failures.values().flat_map(|failure| &failure.case);
         // The other cases are the scrubber's.
-        conditions.retain(&FILE_UNREADABLE, &|open| {
+        conditions.retain(&FILE_READ_FAILS, &|open| {
             !open.subject.starts_with(SUBJECT_UNSORTED) || cases().any(|it| it.subject == open.subject)
         });
-        cases().for_each(|case| conditions.raise(&FILE_UNREADABLE, case.clone()));
+        cases().for_each(|case| conditions.raise(&FILE_READ_FAILS, case.clone()));
     }
 }

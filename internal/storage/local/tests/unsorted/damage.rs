@@ -118,7 +118,7 @@ fn listed(store: &Store) -> Vec<String> {
 }
 
 fn unsortable(store: &Store) -> Vec<String> {
-    let cases = store.store.conditions().cases("file-unreadable");
+    let cases = store.store.conditions().cases("file-read-fails");
     cases.iter().filter_map(|it| it.subject.strip_prefix("unsorted records in ")).map(String::from).collect()
 }
 

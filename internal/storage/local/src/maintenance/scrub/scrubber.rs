@@ -14,7 +14,7 @@ use std::{
 use ottla_records::{LogId, Offset};
 use ottla_storage::{
     Clock, DiskFile, Log,
-    conditions::{Case, Conditions, catalogue::FILE_UNREADABLE},
+    conditions::{Case, Conditions, catalogue::FILE_READ_FAILS},
 };
 use ottla_storage_files::{
     disk::{BeforeRead, UncachedFile, system},
@@ -150,9 +150,9 @@ impl Scrubber {
     /// Reports an error that does not show damage, such as a missing permission. Returns whether the file was read.
     fn note_read(&self, file: &str, result: io::Result<()>) -> Result<bool, Stopping> {
         match &result {
-            Ok(()) => self.conditions.clear(&FILE_UNREADABLE, file),
+            Ok(()) => self.conditions.clear(&FILE_READ_FAILS, file),
             Err(error) if Stopping::is_cause_of(error) => return Err(Stopping),
-            Err(error) => self.conditions.raise(&FILE_UNREADABLE, Case::new(file, error)),
+            Err(error) => self.conditions.raise(&FILE_READ_FAILS, Case::new(file, error)),
         }
         Ok(result.is_ok())
     }
