@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_health::catalogue::{HTTP_DEFAULT_PORT_TAKEN, HTTP_NOT_LISTENING};
 use ottla_http::{
     Access, Bootstrap, CertificateSource, HttpConfig, HttpServer, Port, RemoteAccess, TokenChecks,
 };
@@ -17,7 +18,6 @@ use tokio::time::sleep;
 pub use crate::config::http::{addresses, registry_addresses};
 use crate::{
     Error, Secured,
-    causes::{HTTP_DEFAULT_PORT_TAKEN, HTTP_NOT_LISTENING},
     config::{
         Config, ConfigError,
         http::{AUTO, REGISTRY_SECURITY, registry_listeners},

@@ -51,7 +51,6 @@ pub mod authority;
 #[doc(hidden)]
 pub mod bucket;
 mod builder;
-mod causes;
 mod certificates;
 #[doc(hidden)]
 pub mod cluster;

@@ -19,6 +19,7 @@ use std::{
 };
 
 use ottla_engine::settings::{BROKER, BrokerSettings, Setting, Value};
+use ottla_health::catalogue::{TOKEN_KEYS_MISSING, TOKEN_KEYS_OUTDATED};
 use ottla_kafka::{TokenCheck, TokenUser};
 use ottla_security::token::{self, Keys, Refusal, Rules};
 use ottla_storage::{
@@ -29,7 +30,6 @@ use parking_lot::RwLock;
 use thiserror::Error;
 
 use self::source::{Source, SourceError};
-use crate::causes::{TOKEN_KEYS_MISSING, TOKEN_KEYS_OUTDATED};
 
 /// The setting with the address of the keys.
 pub const ADDRESS: &str = "sasl.oauthbearer.jwks.endpoint.url";

@@ -2,7 +2,7 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `answers`, `causes` | the answers of other brokers, with their gaps; the faults that the monitor finds |
+//! | `answers` | the answers of other brokers, with their gaps |
 //! | `probes` | whether the broker serves clients |
 //! | `lag` | snapshots of the consumer lag, for this broker and for its cluster |
 //! | `history` | samples the counters, and keeps the plots |
@@ -15,7 +15,6 @@
 
 mod alerts;
 mod answers;
-mod causes;
 mod findings;
 mod history;
 mod lag;

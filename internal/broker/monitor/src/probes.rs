@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use ottla_health::catalogue::NETWORK_THREAD_STUCK;
 use ottla_storage::conditions::Case;
 use tokio::{task::spawn_local, time::timeout};
 
-use crate::{Monitor, Unavailable, causes::NETWORK_THREAD_STUCK};
+use crate::{Monitor, Unavailable};
 
 /// How long a healthy thread may take to answer.
 const PING_TIMEOUT: Duration = Duration::from_secs(3);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use hyper::StatusCode;
 use ottla_budget::{Budget, MemoryPlan, RAISE_BUDGET, Reservation};
 use ottla_engine::Broker;
-use ottla_storage::conditions::causes::DISK_SLOW;
+use ottla_health::catalogue::DISK_SLOW;
 use tokio::{runtime::Handle, time::sleep};
 
 use crate::reply::Error;

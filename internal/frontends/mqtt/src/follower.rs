@@ -10,13 +10,15 @@ use std::{
 use ottla_budget::INLINE_BYTES;
 use ottla_engine::{
     records::{Page, PageRequest},
-    services::failures::SKIPPED_RECORDS,
     topics::read::Isolation,
 };
 use ottla_records::{LogId, Offset};
 use ottla_storage::{
     Log, ReadError, ReadRequest,
-    conditions::{Case, catalogue::UNROUTABLE_RECORDS},
+    conditions::{
+        Case,
+        catalogue::{SKIPPED_RECORDS, UNROUTABLE_RECORDS},
+    },
 };
 use tokio::{
     task::yield_now,

@@ -38,7 +38,7 @@ pub struct Cause {
     /// The stages of one fault share one alert.
     pub stage: Option<Stage>,
     pub explains_lag: ExplainsLag,
-    /// The kind of its findings in the console and over HTTP, if that differs from its code.
+    /// Only for the [kinds](Self::kind) that were released under another name than the code.
     pub console_kind: Option<&'static str>,
     /// Whether its findings in the console belong to no single broker.
     pub is_cluster_wide: bool,
@@ -102,6 +102,11 @@ pub struct FormerCode {
 }
 
 impl Cause {
+    /// The kind of its findings in the console and over HTTP.
+    pub fn kind(&self) -> String {
+        self.console_kind.map_or_else(|| self.code.replace('-', "_"), String::from)
+    }
+
     /// The code and the subject that a case had before a merge.
     pub fn former_case<'a>(&self, subject: &'a str) -> Option<(&'static str, &'a str)> {
         let fitting = self
@@ -122,6 +127,19 @@ impl PartialEq for Cause {
 impl fmt::Debug for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.code)
+    }
+}
+
+impl DoctorCheck {
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Backup => "backup",
+            Self::Certificate => "certificate",
+            Self::Disks => "disks",
+            Self::Groups => "groups",
+            Self::Producers => "producers",
+            Self::Queues => "queues",
+        }
     }
 }
 

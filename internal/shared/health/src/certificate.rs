@@ -1,7 +1,9 @@
 //! The certificates of listeners.
 
-use crate::Cause;
-pub use crate::catalogue::{CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRES, CERTIFICATE_NOT_RENEWED};
+use crate::{
+    Cause,
+    catalogue::{CERTIFICATE_EXPIRED, CERTIFICATE_EXPIRES},
+};
 
 const WARNING_SECONDS: i64 = 30 * 24 * 3600;
 

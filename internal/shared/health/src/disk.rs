@@ -1,6 +1,5 @@
-//! The free space of a disk. The storage has its own cause for a disk that refuses writes.
+//! The free space of a disk.
 
-pub use crate::catalogue::DISK_ALMOST_FULL;
 use crate::{Case, CommandKind, Named};
 
 /// Whether too few of a disk's bytes or inodes are free.
@@ -8,7 +7,7 @@ pub fn is_short(free: u64, total: u64) -> bool {
     free < total / 10
 }
 
-/// The case of [`DISK_ALMOST_FULL`], if there is one. `partitions` has the bytes and the topic of each partition on the disk.
+/// The case of [`DISK_ALMOST_FULL`](crate::catalogue::DISK_ALMOST_FULL), if there is one. `partitions` has the bytes and the topic of each partition on the disk.
 /// If the topics take a real share of the disk, the case's argument is the topic of the largest partition.
 pub fn judge<'a>(
     path: &str,

@@ -45,8 +45,7 @@ impl Finding {
         Self {
             code: cause.code.into(),
             severity: cause.severity,
-            // The broker comes to accept a clock that has jumped, even if it is wrong.
-            expires: cause.ends_after.is_some() || matches!(cause.code, "clock-ahead" | "clock-behind"),
+            expires: cause.ends_after.is_some() || cause.may_end_unfixed,
             what: cause.what.into(),
             why: cause.why.into(),
             fix: cause.fix.into(),

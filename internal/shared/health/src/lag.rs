@@ -1,21 +1,11 @@
-//! Counts the lag of a group, and judges the group by a single look at it. The broker [follows groups over time](crate::consumers), so its judgement wins.
+//! Counts the lag of a group, and judges the group by a single observation. The broker [follows groups over time](crate::consumers), so its judgement wins.
 
 use std::ops::Range;
 
-use crate::{
-    Cause,
-    consumers::{GROUP_STOPPED, GROUP_STUCK, LAG_EXPLAINED},
-    gaps::Gaps,
-    queues::{QUEUE_FAILING, QUEUE_PAUSED, QUEUE_STALLED},
-};
+use crate::{ExplainsLag, catalogue, gaps::Gaps};
 
 /// A larger lag in records needs an explanation.
 pub const LAG_MAX: i64 = 10_000;
-
-/// The conditions that can change a verdict. The first three yield to a limit that the user has chosen, and the very first excuses only
-/// a stopped group, which it already warns of. The others tell why a queue waits, and more workers would not help it.
-pub static EXCUSES: [&Cause; 6] =
-    [&GROUP_STUCK, &LAG_EXPLAINED, &GROUP_STOPPED, &QUEUE_PAUSED, &QUEUE_FAILING, &QUEUE_STALLED];
 
 /// A consumer group or a queue at one moment.
 pub struct Look<'a> {
@@ -60,13 +50,16 @@ pub fn judge(look: &Look<'_>) -> Verdict {
         _ if known.saturating_add(uncommitted) > lag_max => Verdict::Unknown,
         _ => return Verdict::Fine,
     };
-    let is_excused = match limit {
-        Some(_) => EXCUSES[3..].iter().any(|it| is_reported(it.code)),
-        None if verdict == Verdict::Stopped && is_reported(GROUP_STUCK.code) => true,
+    let is_explained = catalogue::all().any(|it| match (it.explains_lag, limit) {
+        (ExplainsLag::Never, _) | (ExplainsLag::IfStopped | ExplainsLag::UnlessUserLimit, Some(_)) => false,
+        (ExplainsLag::IfStopped, None) => verdict == Verdict::Stopped && is_reported(it.code),
+        (ExplainsLag::Always, Some(_)) => is_reported(it.code),
         // An unlisted case may be this group's. If it is not, the broker reports the fault itself.
-        None => EXCUSES[1..].iter().any(|it| is_reported(it.code) || has_unlisted(it.code)),
-    };
-    if is_excused { Verdict::Fine } else { verdict }
+        (ExplainsLag::UnlessUserLimit | ExplainsLag::Always, None) => {
+            is_reported(it.code) || has_unlisted(it.code)
+        }
+    });
+    if is_explained { Verdict::Fine } else { verdict }
 }
 
 #[cfg(test)]
@@ -82,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn the_broker_excuses_a_lag_unless_the_user_has_chosen_a_limit() {
+    fn the_broker_explains_a_lag_unless_the_user_has_chosen_a_limit() {
         for (is_queue, is_running, known, uncommitted, limit, code, expected) in [
             (false, true, LAG_MAX, 0, None, "", Fine),
             (false, true, LAG_MAX + 1, 1, None, "group-stuck", Behind),

@@ -9,7 +9,7 @@
 //! | [`consumers`] | judges groups and queues by their history |
 //! | [`certificate`], [`disk`], [`queues`], [`transaction`] | the rule of each subject |
 //! | [`gaps`] | the offsets that restores have skipped |
-//! | [`lag`] | counts the lag of a group, and judges the group by a single look at it |
+//! | [`lag`] | counts the lag of a group, and judges the group by a single observation |
 //! | [`reset`] | plans new offsets for a group or a queue |
 //! | [`deletion`] | the plan of a change that deletes records, and its confirmation |
 //! | [`retention`] | tells which records new settings of a topic delete, and when |

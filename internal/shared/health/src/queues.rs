@@ -4,11 +4,6 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use thiserror::Error;
 
-pub use crate::catalogue::{
-    DEAD_LETTERS_BLOCKED, QUEUE_FAILING, QUEUE_OVERSIZED, QUEUE_PAUSED, QUEUE_SPACE, QUEUE_STALLED,
-    SCHEDULE_BLOCKED,
-};
-
 const DEAD_LETTERS_ENABLE: &str = "errors.deadletterqueue.group.enable";
 
 /// The consumer group with the marks of a queue's dead letters has this prefix before the queue's name.

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-pub use crate::catalogue::{TRANSACTION_HANGING, TRANSACTION_LONG};
-
 /// The broker's limit, and the default of doctor's.
 pub const AGE_MAX: Duration = Duration::from_secs(300);
 

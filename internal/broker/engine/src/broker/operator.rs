@@ -364,7 +364,7 @@ impl Operator {
     ) -> Result<Value, OperatorError> {
         let connections = self.security.revoke(&[user], caller);
         // Only the broker that has fenced another one knows that it did not stop in order.
-        match self.env.conditions.cases("broker-lost").first() {
+        match self.env.conditions.cases(ottla_health::catalogue::BROKER_LOST.code).first() {
             None => Ok(json!({ "connections": connections })),
             Some(lost) => Err(OperatorError::Unavailable(format!(
                 "{} does not answer, and closes the user's connections only when it is back",

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use ottla_health::catalogue::STORAGE_DAMAGED;
 use ottla_storage::{
     Damage,
     conditions::{Case, Named},
 };
 
-use super::{ConditionChecks, causes::DAMAGE};
+use super::ConditionChecks;
 use crate::Topics;
 
 pub(super) fn measure(checks: &ConditionChecks) {
     if let Some(report) = checks.env.storage.damage() {
-        checks.env.conditions.set(&DAMAGE, cases(report.damage, &checks.catalog.topics()));
+        checks.env.conditions.set(&STORAGE_DAMAGED, cases(report.damage, &checks.catalog.topics()));
     }
 }
 

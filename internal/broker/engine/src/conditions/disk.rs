@@ -2,11 +2,14 @@
 
 use std::io;
 
-use ottla_health::disk::{DISK_ALMOST_FULL, is_short, judge};
+use ottla_health::{
+    catalogue::{DISK_ALMOST_FULL, INODES_LOW},
+    disk::{is_short, judge},
+};
 use ottla_storage::{DataDir, conditions::Case};
 use tokio::{task::spawn_blocking, time::timeout};
 
-use super::{CHECK_TIMEOUT, ConditionChecks, DiskUse, causes::FEW_INODES};
+use super::{CHECK_TIMEOUT, ConditionChecks, DiskUse};
 
 pub(super) async fn measure(checks: &ConditionChecks) {
     if !checks.env.ownership.owns_all_shards() {
@@ -19,10 +22,10 @@ pub(super) async fn measure(checks: &ConditionChecks) {
             // The storage has its own conditions for a full disk.
             let disk = (!checks.env.storage.metrics().is_disk_full).then_some(disk);
             checks.set_case(&DISK_ALMOST_FULL, disk.and_then(|it| few_bytes(checks, &it.dir)));
-            checks.set_case(&FEW_INODES, disk.and_then(few_inodes));
+            checks.set_case(&INODES_LOW, disk.and_then(few_inodes));
         }
         Err(error) => {
-            for cause in [&DISK_ALMOST_FULL, &FEW_INODES] {
+            for cause in [&DISK_ALMOST_FULL, &INODES_LOW] {
                 checks
                     .env
                     .conditions

@@ -3,15 +3,15 @@
 use std::{collections::BTreeSet, sync::atomic::Ordering};
 
 use ottla_health::{
-    catalogue::{MEMORY_SHORT, SUBJECT_GROUPS, SUBJECT_QUEUES, SUBJECT_SCHEMAS},
-    transaction::{AGE_MAX, TRANSACTION_LONG, excessive_age},
+    catalogue::{
+        DURABILITY, LIMITED_PRODUCER, MEMORY_SHORT, MERGING_BEHIND, OUT_OF_TOUCH, SUBJECT_GROUPS,
+        SUBJECT_QUEUES, SUBJECT_SCHEMAS, TRANSACTION_LONG,
+    },
+    transaction::{AGE_MAX, excessive_age},
 };
 use ottla_storage::conditions::{Case, Named};
 
-use super::{
-    ConditionChecks,
-    causes::{DURABILITY, LIMITED_PRODUCER, MERGING_BEHIND, OUT_OF_TOUCH},
-};
+use super::ConditionChecks;
 use crate::settings::Durability;
 
 pub(super) fn measure(checks: &ConditionChecks) {

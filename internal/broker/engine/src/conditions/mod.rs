@@ -5,9 +5,7 @@
 //! | `health` | the table as one user may see it |
 //! | `damage`, `disk`, `limits`, `precautions`, `queues`, `undeletes` | the measurements |
 //! | `rounds` | runs them |
-//! | `causes` | their wording and advice |
 
-mod causes;
 mod damage;
 mod disk;
 mod health;

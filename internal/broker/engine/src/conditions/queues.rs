@@ -2,9 +2,12 @@
 
 use std::{fmt::Display, sync::Arc};
 
-use ottla_health::queues::{
-    DEAD_LETTERS_BLOCKED, QUEUE_FAILING, QUEUE_OVERSIZED, QUEUE_PAUSED, QUEUE_SPACE, QUEUE_STALLED,
-    SCHEDULE_BLOCKED, remedy,
+use ottla_health::{
+    catalogue::{
+        DEAD_LETTERS_BLOCKED, QUEUE_DEAD_LETTERS, QUEUE_FAILING, QUEUE_OLD_LETTERS, QUEUE_OVERSIZED,
+        QUEUE_PAUSED, QUEUE_SPACE, QUEUE_STALLED, ROUTE_WITHOUT_OWNER, SCHEDULE_BLOCKED,
+    },
+    queues::remedy,
 };
 use ottla_storage::{
     StateStoreError,
@@ -12,10 +15,7 @@ use ottla_storage::{
 };
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{
-    CHECK_TIMEOUT, ConditionChecks,
-    causes::{QUEUE_DEAD_LETTERS, QUEUE_OLD_LETTERS, ROUTE_WITHOUT_OWNER},
-};
+use super::{CHECK_TIMEOUT, ConditionChecks};
 use crate::{
     diagnostics::suggested_commands,
     metadata::live_settings::RouteKey,

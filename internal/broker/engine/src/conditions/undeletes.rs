@@ -1,10 +1,11 @@
 //! Finds the topics that an undelete has not completed. The command marks such a topic with an offset of its own group.
 
+use ottla_health::catalogue::UNDELETE_UNFINISHED;
 use ottla_records::copied::UNDELETE_GROUP;
 use ottla_storage::conditions::{Case, Named};
 use tokio::time::timeout;
 
-use super::{CHECK_TIMEOUT, ConditionChecks, causes::UNDELETE_UNFINISHED};
+use super::{CHECK_TIMEOUT, ConditionChecks};
 use crate::topics::losses;
 
 pub(super) async fn measure(checks: &ConditionChecks) {

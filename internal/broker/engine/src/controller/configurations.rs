@@ -5,11 +5,11 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use ottla_health::catalogue::CLEANUP_POLICIES_DIFFER;
 use ottla_storage::{SettingsOwner, StateStoreError, Storage, StoredSettings, conditions::Case};
 
 use super::Controller;
 use crate::{
-    metadata::live_settings::CLEANUP_POLICIES_DIFFER,
     settings::{BrokerSettings, Configurations, configurations, different_cleanup_policies},
     topics::catalog::prepare_stored_views,
 };

@@ -7,12 +7,13 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
+use ottla_health::catalogue::IGNORED_SETTINGS;
 use ottla_storage::{SettingsOwner, StateStoreError, StoredSettings};
 
 use super::{ATTEMPTS_MAX, Controller, PAUSE_STEP, overtaken};
 use crate::{
     AlterError, LiveSettings, Requester, RouteOwner, Topic, Topics,
-    metadata::live_settings::{IGNORED_SETTINGS, RouteKey, case_of, configure_storage},
+    metadata::live_settings::{RouteKey, case_of, configure_storage},
     settings::{BrokerSettings, Brokers, ClientMetricsSettings, Scope, SettingChanges, TopicSettings},
     topics::deletion_log::log_shortened,
 };

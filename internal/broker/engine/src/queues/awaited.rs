@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use ottla_health::catalogue::RETENTION_WAITS;
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{
     Log, ReadError, ShareRow, StateStoreError, TimeQuery,
@@ -13,7 +14,7 @@ use ottla_storage::{
 };
 use tokio::time::timeout;
 
-use super::{causes::RETENTION_WAITS, context::QueueError, table::Queues};
+use super::{context::QueueError, table::Queues};
 use crate::{Env, Topic, Topics, quoted, settings::awaited_groups};
 
 /// How many committed offsets are read from the store at a time.

@@ -18,7 +18,7 @@
 //! | `dead_rows` | finds the dead records that a stop has left without letters |
 //! | `rewind` | moves rows back after a log was cut |
 //! | `progress` | how far a group has come, for any broker; `empty_offsets` counts the offsets without jobs |
-//! | `outcomes`, `causes` | the counts of outcomes, and the conditions for lost jobs |
+//! | `outcomes` | the counts of outcomes, and the conditions for lost jobs |
 //! | `retention` | lets retention wait for readers, and finds deleted jobs |
 //! | `awaited` | the positions of the groups in `retention.wait.for.groups` |
 //! | `context` | the parts and the memory that all queues share |
@@ -28,7 +28,6 @@
 //! the rows is in `groups/share_rows.rs`. `admin/queues/` purges and deletes queues. `docs/internals/queues.md` explains the whole.
 
 mod awaited;
-mod causes;
 mod context;
 mod cut;
 mod dead_rows;

@@ -1,14 +1,14 @@
 //! Names and adds the counts of outcomes, and reports the outcomes that lose jobs.
 
 use ottla_coordinator::share::{Counts, Window};
+use ottla_health::catalogue::{QUEUE_DELETED, QUEUE_DROPPED, UNDELIVERED_RECORDS};
 use ottla_storage::{
     Log,
     conditions::{Case, CaseSize, CommandKind, Conditions},
     deletion_notes,
 };
 
-use super::causes::{QUEUE_DELETED, QUEUE_DROPPED};
-use crate::{services::failures::UNDELIVERED_RECORDS, settings::WAIT_FOR_QUEUES};
+use crate::settings::WAIT_FOR_QUEUES;
 
 /// The counts with the names that users see.
 pub fn named_outcomes(counts: Counts) -> [(&'static str, u64); 5] {

@@ -5,11 +5,12 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_coordinator::share::Acknowledgement;
+use ottla_health::catalogue::QUEUE_REPEATS;
 use ottla_records::TimestampMs;
 use ottla_storage::{Destination, PendingRecord, QueueChange, Route, StateStoreError, conditions::Case};
 use tokio::time::sleep;
 
-use super::{causes::QUEUE_REPEATS, context::QueueError, queue::Queue, table::Queues};
+use super::{context::QueueError, queue::Queue, table::Queues};
 use crate::groups::share_rows;
 
 /// The wait after a failure, and between two checks whether the store takes pages.

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use ottla_health::catalogue::QUEUE_DELETED;
 use ottla_records::{Offset, TopicId};
 use ottla_storage::{
     Log, ShareRow, StateStoreError,
@@ -19,7 +20,6 @@ use tokio::time::sleep;
 
 use super::{
     awaited::{row_of, visit_positions},
-    causes::QUEUE_DELETED,
     context::QueueError,
     outcomes::report_deleted,
     queue::case,

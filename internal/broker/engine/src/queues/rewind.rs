@@ -4,6 +4,7 @@
 //! start of a broker can tell them from the lost ones, because no producer has written yet.
 
 use ottla_coordinator::share::Window;
+use ottla_health::catalogue::SKIPPED_RECORDS;
 use ottla_records::Offset;
 use ottla_storage::{
     Log, QueueChange, ShareRow, StateStoreError,
@@ -11,7 +12,7 @@ use ottla_storage::{
 };
 
 use super::table::Queues;
-use crate::{consumers::StoredGroups, groups::share_rows, services::failures::SKIPPED_RECORDS};
+use crate::{consumers::StoredGroups, groups::share_rows};
 
 impl Queues {
     /// A single broker calls this before it takes records. A cluster commits its logs and its rows in the same database.

@@ -13,6 +13,7 @@ use ottla_budget::{
     DECODER_BYTES, INLINE_BYTES, JobError, RecordTooLarge, RecordWorkers, UnreadableBatch, Worker,
     WorkerLimits,
 };
+use ottla_health::catalogue::RECORD_TOO_LARGE;
 use ottla_records::{BatchHeader, Compression, ConvertError, Offset, Record, RecordBatch};
 use ottla_storage::{
     Log, Read, ReadError, ReadPiece,
@@ -20,10 +21,7 @@ use ottla_storage::{
 };
 
 use super::page::{Page, PageRequest, Unreadable};
-use crate::{
-    services::failures::RECORD_TOO_LARGE,
-    topics::read::{Covered, VisibleRead, read_visible},
-};
+use crate::topics::read::{Covered, VisibleRead, read_visible};
 
 /// The overhead of a record and of a header in a page, in bytes.
 const RECORD_BYTES: usize = 128;

@@ -5,13 +5,12 @@
 //! | `users`, `removals` | passwords; the removal of a user with its rights |
 //! | `acls`, `acl_rows` | permissions; their stored form |
 //! | `quotas` | the quotas of clients, and their use |
-//! | `reports`, `causes` | the conditions about permissions and secured data |
+//! | `reports` | the conditions about permissions and secured data |
 //!
 //! Invariant: only the [controller](crate::Controller) makes changes, one at a time. Each is stored before it acts.
 
 pub mod acl_rows;
 mod acls;
-mod causes;
 mod quotas;
 mod removals;
 mod reports;

@@ -1,11 +1,9 @@
 //! Keeps the conditions about permissions and about secured data up to date.
 
+use ottla_health::catalogue::{ACL_NEVER_MATCHES, SECURED_DATA_OPEN};
 use ottla_storage::{AccessMark, IfMarked, StateStoreError, conditions::Case};
 
-use super::{
-    Openness, Security,
-    causes::{ACL_NEVER_MATCHES, SECURED_DATA_OPEN},
-};
+use super::{Openness, Security};
 
 /// Each change of permissions describes at most so many flaws again.
 const FLAWS_MAX: usize = 200;

@@ -9,7 +9,8 @@ use std::{
 };
 
 use ottla_budget::{Headroom, LONG_WAIT, Waiter, report_long_wait};
-use ottla_storage::conditions::{Case, causes::MEMORY_WAITS};
+use ottla_health::catalogue::MEMORY_WAITS;
+use ottla_storage::conditions::Case;
 
 use crate::{Env, diagnostics::metrics::ConnectionUsage};
 

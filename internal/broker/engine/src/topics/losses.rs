@@ -6,9 +6,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use ottla_health::{
     Case, CaseSize, Cause, CommandKind, Named,
-    consumers::{
-        EARLIER_LOSSES, OFFSETS_EXPIRED, RECORDS_LOST, TOPIC_DELETED, TOPIC_RESTORED, WARNING_MS, time_span,
-    },
+    catalogue::{EARLIER_LOSSES, OFFSETS_EXPIRED, RECORDS_LOST, TOPIC_DELETED, TOPIC_RESTORED},
+    consumers::{WARNING_MS, time_span},
 };
 use ottla_records::{LogId, Offset, TimestampMs, TopicId};
 use ottla_storage::{

@@ -4,7 +4,7 @@ use std::{collections::HashSet, ops::ControlFlow, sync::Arc};
 
 use futures_util::future::join_all;
 use ottla_coordinator::transaction::{Record, Refusal, State, Transaction};
-use ottla_health::transaction::TRANSACTION_HANGING;
+use ottla_health::catalogue::TRANSACTION_HANGING;
 use ottla_records::{Marker, Outcome};
 use ottla_storage::{AppendError, Log, conditions::Case};
 use tokio::task::spawn_blocking;

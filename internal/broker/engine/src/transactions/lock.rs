@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use ottla_coordinator::transaction::{Change, Now, Refusal, State, Transaction};
+use ottla_health::catalogue::ABORTED_TRANSACTIONS;
 use ottla_records::{BatchHeader, Marker, ProducerInstance};
 use ottla_storage::{
     AppendError, Log, Produced, Refusals, Stamp, StateStoreError, Ticket,
@@ -14,7 +15,7 @@ use super::{
     TransactionError, Transactions, now, rows,
     table::{PartitionMemory, Slot},
 };
-use crate::{Topic, services::failures::ABORTED_TRANSACTIONS};
+use crate::Topic;
 
 /// How many markers are appended before other tasks get the thread.
 const MARKERS_AT_ONCE: usize = 500;

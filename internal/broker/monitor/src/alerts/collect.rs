@@ -5,14 +5,13 @@
 
 use std::time::Duration;
 
-use ottla_health::{Finding, Severity};
+use ottla_health::{
+    Finding, Severity,
+    catalogue::{ALERTS_FAIL, DISK_FILLING},
+};
 
 use super::{Report, SentAlerts, ends::continues_faults};
-use crate::{
-    Monitor,
-    causes::{ALERTS_FAIL, DISK_FILLING},
-    findings::finding_of,
-};
+use crate::{Monitor, findings::finding_of};
 
 /// Another broker measures its disk and asks its threads before it answers.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(8);
@@ -51,7 +50,7 @@ async fn own_report(monitor: &Monitor) -> Report {
     for condition in broker.condition_checks().health(&|_, _| true).conditions {
         let cause = condition.cause;
         let is_note = cause.severity == Severity::Note;
-        if (is_note && !continues_faults(cause.code)) || cause.code == ALERTS_FAIL.code {
+        if (is_note && !continues_faults(cause)) || cause.code == ALERTS_FAIL.code {
             continue;
         }
         let template = Finding { broker: node, run, ..Finding::of(cause) };

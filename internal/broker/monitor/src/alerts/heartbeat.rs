@@ -5,11 +5,12 @@ use std::{
     time::Duration,
 };
 
+use ottla_health::catalogue::HEARTBEAT_FAILS;
 use ottla_storage::conditions::Case;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use super::{Alerts, Receiver, Refusal};
-use crate::{Monitor, causes::HEARTBEAT_FAILS};
+use crate::Monitor;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// A single lost call is no fault.

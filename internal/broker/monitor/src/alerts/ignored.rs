@@ -1,18 +1,18 @@
 //! The entries of `alert.ignore`. Each is a code, or a code with a colon and a subject.
+//!
+//! The former code of a merged condition silences only the cases that it used to have.
 
 use ottla_engine::settings::nearest;
+use ottla_health::catalogue;
 use ottla_storage::conditions::{Fingerprint, fingerprint};
-
-/// The codes of all conditions, one on each line.
-const CODES: &str = include_str!("codes.txt");
 
 /// Why an entry ignores nothing. The text follows the entry in a warning.
 pub fn fault_of_ignored(entry: &str) -> Option<String> {
-    if is_code(parts(entry).0) {
+    if catalogue::find(parts(entry).0).is_some() {
         return None;
     }
     let first_word = entry.trim().split([':', '=', ';', ' ']).next().unwrap_or_default();
-    let advice = match nearest(first_word, CODES.lines()) {
+    let advice = match nearest(first_word, catalogue::all().map(|it| it.code)) {
         Some(code) if code == first_word => {
             "Write CODE or CODE:SUBJECT, and separate them with commas".into()
         }
@@ -24,17 +24,15 @@ pub fn fault_of_ignored(entry: &str) -> Option<String> {
 
 pub(super) fn matches(entry: &str, code: &str, subject: &str) -> bool {
     let (ignored, only) = parts(entry);
-    ignored == code && only.is_none_or(|it| it == subject.trim())
+    let former = catalogue::find(code).and_then(|it| it.former_case(subject));
+    let mut names = former.into_iter().chain([(code, subject)]);
+    names.any(|(code, subject)| ignored == code && only.is_none_or(|it| it == subject.trim()))
 }
 
-/// The same for a case whose subject is unknown.
+/// The same for a case whose subject is unknown. No former code matches it, because only the subject tells which one it had.
 pub(super) fn matches_fingerprint(entry: &str, code: &str, case: Fingerprint) -> bool {
     let (ignored, only) = parts(entry);
     ignored == code && only.is_none_or(|it| fingerprint(it) == case)
-}
-
-pub(super) fn is_code(code: &str) -> bool {
-    CODES.lines().any(|it| it == code)
 }
 
 fn parts(entry: &str) -> (&str, Option<&str>) {
@@ -43,23 +41,40 @@ fn parts(entry: &str) -> (&str, Option<&str>) {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
-    /// `.ci/check-conditions` compares the manual with the causes.
     #[test]
-    fn the_list_has_the_codes_of_the_manual() {
-        let page = include_str!("../../../../../docs/reference/conditions.md");
-        let rows = page.lines().filter_map(|it| it.strip_prefix("| `")?.split_once("` | "));
-        let has_severity =
-            |rest: &str| ["note |", "warning |", "problem |"].iter().any(|it| rest.starts_with(it));
-        let mut codes = Vec::from_iter(rows.filter(|it| has_severity(it.1)).map(|it| it.0));
-        codes.sort();
-        let expected = codes.join("\n") + "\n";
-        if std::env::var_os("UPDATE_DOCS").is_some() {
-            return std::fs::write("src/alerts/codes.txt", expected).unwrap();
+    fn a_former_code_silences_its_own_cases_and_no_others() {
+        let cases = [
+            ("memory-short", "groups"),
+            ("memory-short", "queues"),
+            ("memory-short", "schemas"),
+            ("clock-wrong", "ahead"),
+            ("clock-wrong", "behind"),
+            ("file-read-fails", "wal/1"),
+            ("file-read-fails", "unsorted records in wal/1"),
+        ];
+        for (entry, silenced) in [
+            ("group-memory", 0..1),
+            ("group-memory:", 0..1),
+            ("group-memory:groups", 0..0),
+            ("queue-memory", 1..2),
+            ("schema-memory", 2..3),
+            ("memory-short", 0..3),
+            ("memory-short:queues", 1..2),
+            ("clock-ahead", 3..4),
+            ("clock-behind", 4..5),
+            ("storage-unreadable", 5..6),
+            ("storage-unreadable:wal/1", 5..6),
+            ("storage-cannot-sort", 6..7),
+            ("storage-cannot-sort:wal/1", 6..7),
+            ("storage-cannot-sort:wal/2", 0..0),
+        ] {
+            assert_eq!(fault_of_ignored(entry), None, "{entry}");
+            let matching = cases.into_iter().filter(|(code, subject)| matches(entry, code, subject));
+            assert_eq!(Vec::from_iter(matching), cases[silenced], "{entry}");
         }
-        assert!(CODES == expected, "run UPDATE_DOCS=1 cargo test -p ottla-monitor the_list_has_the_codes");
+        assert!(!matches_fingerprint("storage-unreadable", "file-read-fails", fingerprint("wal/1")));
     }
 
     #[test]

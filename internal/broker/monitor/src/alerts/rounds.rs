@@ -6,12 +6,12 @@ use std::{
 };
 
 use ottla_engine::Broker;
-use ottla_health::Finding;
+use ottla_health::{Finding, catalogue::ALERTS_FAIL};
 use ottla_storage::conditions::Case;
 use tokio::time::{Instant, sleep};
 
 use super::{AlertConfig, Alerts, Change, Receiver, Refusal, collect::collect, saved};
-use crate::{Monitor, answers::other_nodes, causes::ALERTS_FAIL};
+use crate::{Monitor, answers::other_nodes};
 
 pub(super) const INTERVAL: Duration = Duration::from_secs(10);
 /// No case ends this soon after a start, a change of the sender or an outage, because the brokers may not have detected its fault again yet.

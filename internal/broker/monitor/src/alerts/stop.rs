@@ -4,7 +4,10 @@
 use std::{path::PathBuf, rc::Rc};
 
 use ottla_engine::diagnostics::suggested_commands;
-use ottla_health::Finding;
+use ottla_health::{
+    Finding,
+    catalogue::{BROKER_STOPPED, FAILOVER_BLOCKED},
+};
 use ottla_storage::{Clock, SystemClock};
 use tokio::time::sleep;
 
@@ -13,10 +16,7 @@ use super::{
     rounds::{Failures, INTERVAL, post},
     saved::{self, SentFile},
 };
-use crate::{
-    Monitor,
-    causes::{BROKER_STOPPED, FAILOVER_BLOCKED},
-};
+use crate::Monitor;
 
 const TAKE_BACK: &str = "Its data directory is whole. If another broker is meant to have the bucket, leave this one stopped. \
     Otherwise stop the other broker, run this command, and start this one again:";

@@ -73,8 +73,8 @@ impl Item {
         Self { kind, severity, title, detail, command: None, about: None, broker: None }
     }
 
-    pub(super) fn of(finding: &Finding) -> Self {
-        let Finding { code, severity, what, why, fix, subject, detail, command, folded, .. } = finding;
+    pub(super) fn of(kind: &str, finding: &Finding) -> Self {
+        let Finding { severity, what, why, fix, subject, detail, command, folded, .. } = finding;
         let severity = match severity {
             Severity::Problem => Level::Error,
             Severity::Warning => Level::Warning,
@@ -86,20 +86,10 @@ impl Item {
             0 => format!("Details: {}. {why} {fix}", detail.trim_end_matches('.')),
             _ => format!("The broker's log names the cases. {why}"),
         };
-        Self { command: command.clone(), ..Self::new(&kind_of(code), severity, &title, &detail) }
+        Self {
+            command: command.clone(),
+            broker: finding.broker,
+            ..Self::new(kind, severity, &title, &detail)
+        }
     }
-}
-
-/// The kind of a condition's findings. Those that were released under other names keep them.
-pub(super) fn kind_of(code: &str) -> String {
-    let kind = match code {
-        "certificate-expires" | "certificate-expired" => "certificate",
-        "dead-letters-blocked" | "schedule-blocked" => "held_records",
-        "queue-oversized" => "oversized_record",
-        "queue-space" => "waiting_limit",
-        "queue-stalled" => "stalled_queue",
-        "transaction-long" => "long_transaction",
-        code => code,
-    };
-    kind.replace('-', "_")
 }

@@ -12,8 +12,9 @@ use ottla_engine::{
     rules::ResourceKind,
 };
 use ottla_health::{
-    Finding, Named,
-    lag::{EXCUSES, Look, Verdict, judge},
+    ExplainsLag, Finding, Named,
+    catalogue::QUEUE_SPACE,
+    lag::{Look, Verdict, judge},
     shortened,
 };
 use ottla_storage::GroupKind;
@@ -22,7 +23,7 @@ use serde_json::{Value, json};
 
 use super::{
     finding_of,
-    item::{BrokerFindings, Fold, Item, KIND_ITEMS_MAX, Level, Link, kind_of},
+    item::{BrokerFindings, Fold, Item, KIND_ITEMS_MAX, Level, Link},
 };
 use crate::{
     Monitor, Visible,
@@ -31,10 +32,6 @@ use crate::{
     lag::LagSnapshot,
     metrics::facts::Facts,
 };
-
-/// The kinds that belong to no single broker.
-const SHARED_KINDS: [&str; 6] =
-    ["unknown_lag", "restricted_lag", "live_lag", "stopped_lag", "held_records", "waiting_limit"];
 
 /// Whether a report has the findings that every broker of a cluster would make. Only one broker's report must.
 #[derive(Clone, Copy)]
@@ -75,7 +72,8 @@ pub(super) fn report(
     command_flags: &str,
 ) -> BrokerFindings {
     let broker = &monitor.broker;
-    let mut findings = Findings { report: BrokerFindings::default(), broker, visible, command_flags };
+    let node = broker.capabilities().moves_shards.then(|| broker.settings().node_id);
+    let mut findings = Findings { report: BrokerFindings::default(), broker, node, visible, command_flags };
     findings.report.lag_reasons = findings.lag_reasons();
     let mut judged = Vec::new();
     let mut health = broker.condition_checks().health(visible);
@@ -86,13 +84,14 @@ pub(super) fn report(
             health.unknown.extend(lag.error.iter().map(|error| format!("the lag of groups: {error}")));
         }
         Shared::Include(None, _) => health.unknown.push("the lag of groups: timed out".into()),
-        Shared::Omit => health.conditions.retain(|it| it.cause.code != "queue-space"),
+        Shared::Omit => health.conditions.retain(|it| *it.cause != QUEUE_SPACE),
     }
     health.conditions.iter().for_each(|it| findings.condition(it));
     // One finding explains all gaps of a broker that is out of touch.
     for gap in health.unknown.iter().filter(|_| broker.ownership().is_in_touch()) {
         let detail = format!("Not checked: {gap}.");
-        findings.report.items.push(Item::new("not_checked", Level::Warning, "A check has failed", &detail));
+        let item = Item::new("not_checked", Level::Warning, "A check has failed", &detail);
+        findings.report.items.push(Item { broker: node, ..item });
     }
     if let Shared::Include(Some(lag), _) = shared {
         findings.group_limit(lag);
@@ -100,12 +99,7 @@ pub(super) fn report(
         findings.lagging(&judged, Verdict::Unknown);
         findings.restricted_lag(lag);
     }
-    let mut report = findings.report;
-    let node = broker.capabilities().moves_shards.then(|| broker.settings().node_id);
-    for item in report.items.iter_mut().filter(|it| !SHARED_KINDS.contains(&&*it.kind)) {
-        item.broker = node;
-    }
-    BrokerFindings { disk: disk(monitor), backup: json!(health.backup), ..report }
+    BrokerFindings { disk: disk(monitor), backup: json!(health.backup), ..findings.report }
 }
 
 /// How full the disk is. Null without a data directory that answers.
@@ -130,6 +124,8 @@ fn disk(monitor: &Monitor) -> Value {
 struct Findings<'a> {
     report: BrokerFindings,
     broker: &'a Broker,
+    /// The id of this broker in a cluster. Findings about lag have none, because they belong to no single broker.
+    node: Option<i32>,
     visible: Visible<'a>,
     command_flags: &'a str,
 }
@@ -143,7 +139,8 @@ struct Judged<'a> {
 
 impl Findings<'_> {
     fn condition(&mut self, ShownCondition { cause, cases, left_out, .. }: &ShownCondition) {
-        let template = Finding::of(cause);
+        let template = Finding { broker: self.node.filter(|_| !cause.is_cluster_wide), ..Finding::of(cause) };
+        let kind = cause.kind();
         for case in cases.iter().take(KIND_ITEMS_MAX) {
             // `merged` finds out which groups are queues.
             let links = names_of(case).iter().filter_map(|it| match it {
@@ -152,14 +149,14 @@ impl Findings<'_> {
                 Named::TransactionalId(id) => Some(Link::Transaction(id.clone())),
             });
             let about = links.min_by_key(|it| !matches!(it, Link::Group(_)));
-            let item = Item::of(&finding_of(&template, case, self.command_flags));
+            let item = Item::of(&kind, &finding_of(&template, case, self.command_flags));
             self.report.items.push(Item { about, ..item });
         }
         if cases.is_empty() && *left_out > 0 {
-            self.report.items.push(Item::of(&Finding { folded: *left_out, ..template }));
+            self.report.items.push(Item::of(&kind, &Finding { folded: *left_out, ..template }));
         } else if let more @ 1.. = cases.len().saturating_sub(KIND_ITEMS_MAX) + left_out {
             // Two causes can share a kind.
-            self.report.folds.entry(kind_of(cause.code)).or_default().more += more;
+            self.report.folds.entry(kind).or_default().more += more;
         }
     }
 
@@ -172,20 +169,23 @@ impl Findings<'_> {
             let item =
                 Item::new("too_many_groups", Level::Warning, "There are too many groups to show", &detail);
             let command = Some(format!("ottla group list {}", self.command_flags));
-            self.report.items.push(Item { command, ..item });
+            self.report.items.push(Item { command, broker: self.node, ..item });
         }
     }
 
     fn lag_reasons(&self) -> Vec<Vec<String>> {
-        let cases = |code| self.broker.conditions().cases(code).into_iter().map(move |it| (code, it));
         let is_visible =
             |name: &Named| !matches!(name, Named::Group(id) if !(self.visible)(ResourceKind::Group, id));
-        let all =
-            EXCUSES.iter().flat_map(|it| cases(it.code)).filter(|(_, it)| it.names.iter().all(is_visible));
-        let mut conditions = self.broker.conditions().all();
-        conditions.retain(|it| it.left_out > 0 && EXCUSES.iter().any(|cause| cause.code == it.cause.code));
-        let unlisted = conditions.iter().map(|it| vec![it.cause.code.into()]);
-        all.map(|(code, case)| vec![code.into(), case.subject]).chain(unlisted).collect()
+        let mut reasons = Vec::new();
+        for it in
+            self.broker.conditions().all().iter().filter(|it| it.cause.explains_lag != ExplainsLag::Never)
+        {
+            let cases =
+                it.cases.iter().map(|open| &open.case).filter(|case| case.names.iter().all(is_visible));
+            reasons.extend(cases.map(|case| vec![it.cause.code.into(), case.subject.clone()]));
+            reasons.extend((it.left_out > 0).then(|| vec![it.cause.code.into()]));
+        }
+        reasons
     }
 
     /// The visible groups whose lag is not fine. The largest lag comes first.

@@ -1,10 +1,10 @@
 //! How fast the topics grow, and how long the free space of the disk lasts.
 
 use ottla_engine::Broker;
+use ottla_health::catalogue::DISK_FILLING;
 use ottla_storage::conditions::Case;
 
 use super::samples::History;
-use crate::causes::DISK_FILLING;
 
 const DAY_SECONDS: f64 = 86_400.0;
 /// The warning begins when fewer days are left. It ends a day above that, so that it does not come and go.

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use ottla_budget::RAISE_BUDGET;
-use ottla_engine::services::failures::UNDELIVERED_RECORDS;
 use ottla_mqtt_protocol::{
     Ack, Filters, Property, QoS, Reason, RetainHandling, Version,
     encode::{self, PublishHead},
     names,
 };
+use ottla_storage::conditions::catalogue::UNDELIVERED_RECORDS;
 use tokio::time::{sleep, timeout};
 
 use super::{Client, Flow, output::Output};

@@ -38,12 +38,12 @@ use std::{
     sync::Arc,
 };
 
-use ottla_engine::{diagnostics::metrics::MqttMetrics, services::failures::UNDELIVERED_RECORDS};
+use ottla_engine::diagnostics::metrics::MqttMetrics;
 use ottla_mqtt_protocol::{FilterTree, Options};
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{
     Clock, TimeJudge,
-    conditions::{Case, Conditions, Named},
+    conditions::{Case, Conditions, Named, catalogue::UNDELIVERED_RECORDS},
 };
 use tokio::sync::Notify;
 

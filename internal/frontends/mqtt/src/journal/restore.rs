@@ -2,9 +2,11 @@
 
 use std::{collections::HashMap, error::Error, time::Duration};
 
-use ottla_engine::services::failures::SKIPPED_RECORDS;
 use ottla_records::{LogId, Offset};
-use ottla_storage::{ReadError, conditions::Case};
+use ottla_storage::{
+    ReadError,
+    conditions::{Case, catalogue::SKIPPED_RECORDS},
+};
 use tokio::time::sleep;
 
 use super::{LogEnds, load::BEFORE_REPLAY};

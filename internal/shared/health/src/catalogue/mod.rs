@@ -3,7 +3,7 @@
 //! To add a condition, add a row to the file of its subject. `UPDATE_DOCS=1 cargo test -p ottla-health page` then updates
 //! `docs/reference/conditions.md`. Other code names a condition by its static, and never quotes its code.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, sync::LazyLock, time::Duration};
 
 use crate::{
     AFTER_LOSS, AFTER_REFUSAL, Cause, Command, DoctorCheck, ExplainsLag, FAILURE_PAUSE_MAX, FormerCode,
@@ -95,13 +95,17 @@ static ALL: &[(&str, &[&[&Cause]])] = &[
     ("Cluster", &[cluster::ROWS]),
 ];
 
-pub fn all() -> impl Iterator<Item = &'static Cause> + Clone {
+pub fn all() -> impl Iterator<Item = &'static Cause> {
     ALL.iter().flat_map(|(_, files)| files.iter().copied().flatten().copied())
 }
 
 /// The row with this code or former code. `None` for a code that this version does not know, such as one from a newer broker.
 pub fn find(code: &str) -> Option<&'static Cause> {
-    all().find(|it| it.code == code || it.former_codes.iter().any(|former| former.code == code))
+    static BY_CODE: LazyLock<BTreeMap<&str, &Cause>> = LazyLock::new(|| {
+        let former = all().flat_map(|cause| cause.former_codes.iter().map(move |it| (it.code, cause)));
+        all().map(|cause| (cause.code, cause)).chain(former).collect()
+    });
+    BY_CODE.get(code).copied()
 }
 
 #[cfg(test)]

@@ -19,10 +19,6 @@ pub use self::{
     risk::{Backlog, Limits, Risk},
     wait::{Look, Verdict, Wait},
 };
-pub use crate::catalogue::{
-    EARLIER_LOSSES, GROUP_FALLS_BEHIND, GROUP_STOPPED, GROUP_STUCK, LAG_EXPLAINED, OFFSETS_EXPIRED,
-    RECORDS_AT_RISK, RECORDS_LOST, TOPIC_DELETED, TOPIC_RESTORED,
-};
 
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;

@@ -4,7 +4,6 @@
 //! the log lines. The console, the metrics and `ottla doctor` read it through the engine.
 
 mod budget_advice;
-pub mod causes;
 mod row;
 #[cfg(test)]
 mod tests;

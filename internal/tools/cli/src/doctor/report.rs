@@ -1,6 +1,9 @@
 //! The doctor's report, and its three formats. The form for people shortens long lists; the others are complete.
 
-use ottla_health::{Cause, Finding, Severity, disk::DISK_ALMOST_FULL};
+use ottla_health::{
+    Cause, Finding, Severity,
+    catalogue::{DISK_ALMOST_FULL, DISK_FULL},
+};
 pub use ottla_text::amounts::counted;
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -138,7 +141,7 @@ impl Check {
         self.status = self.status.max(fault.severity);
         let [code, what, why, fix] = [&fault.code, &fault.what, &fault.why, &fault.fix].map(AsRef::as_ref);
         // Scripts know one code for a disk that is full or almost full.
-        let code = if code == DISK_ALMOST_FULL.code { "disk-full" } else { code };
+        let code = if code == DISK_ALMOST_FULL.code { DISK_FULL.code } else { code };
         let [code, what, why, fix, subject] = [code, what, why, fix, subject].map(String::from);
         let severity = if fault.severity == Status::Problem { Severity::Problem } else { Severity::Warning };
         let command = Some(command).filter(|it| !it.is_empty());

@@ -1,10 +1,8 @@
 //! Finds the precautions that `ottla storage repair` takes when settings or ACLs may be lost. The operator must lift them.
 
-mod causes;
-
+use ottla_health::catalogue::{ACL_DENIES_ALL, TOPIC_DELETES_NOTHING};
 use ottla_storage::conditions::{Case, Named};
 
-use self::causes::{DELETES_NOTHING, DENIES_ALL};
 use super::ConditionChecks;
 use crate::{
     Topic, Topics,
@@ -21,12 +19,12 @@ pub(super) fn measure(checks: &ConditionChecks) {
             .naming(Named::Topic(topic.name.to_string()))
             .with_argument(&topic.name)
     });
-    checks.env.conditions.set(&DELETES_NOTHING, cases.collect());
+    checks.env.conditions.set(&TOPIC_DELETES_NOTHING, cases.collect());
 
     let filter =
         AclFilter { name: NameFilter::Is(Some(Pattern::Literal), Some("*".into())), ..AclFilter::default() };
     let acls = if checks.security.checks_permissions() { checks.security.acls(&filter) } else { Vec::new() };
-    checks.set_case(&DENIES_ALL, acls.iter().find(|acl| denies_all(acl)).map(|acl| Case::of_broker(acl)));
+    checks.set_case(&ACL_DENIES_ALL, acls.iter().find(|acl| denies_all(acl)).map(|acl| Case::of_broker(acl)));
 }
 
 fn deletes_nothing(topic: &Topic, topics: &Topics) -> bool {

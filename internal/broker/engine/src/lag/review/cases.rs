@@ -5,10 +5,8 @@ use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 use ottla_budget::RAISE_BUDGET;
 use ottla_health::{
     Case, CaseSize, Cause, Named,
-    consumers::{
-        GROUP_FALLS_BEHIND, GROUP_STOPPED, GROUP_STUCK, LAG_EXPLAINED, RECORDS_AT_RISK, Risk, Verdict,
-        time_span,
-    },
+    catalogue::{GROUP_FALLS_BEHIND, GROUP_STOPPED, GROUP_STUCK, LAG_EXPLAINED, RECORDS_AT_RISK},
+    consumers::{Risk, Verdict, time_span},
     shortened,
 };
 use ottla_records::ProducerId;

@@ -3,7 +3,6 @@
 //!
 //! The same store has the `route_owners`, and the `recent_users` who were disconnected or removed.
 
-mod causes;
 mod recent_users;
 mod route_owners;
 
@@ -15,6 +14,7 @@ use std::{
     },
 };
 
+use ottla_health::catalogue::{IGNORED_SETTINGS, RETENTION_PAUSED};
 use ottla_storage::{
     NOTE_SETTING, SettingsOwner, StateStoreError, Storage, TimeJudge,
     conditions::{Case, Named},
@@ -23,11 +23,7 @@ use ottla_storage::{
 use parking_lot::RwLock;
 
 pub use self::route_owners::RouteOwner;
-pub(crate) use self::{
-    causes::{CLEANUP_POLICIES_DIFFER, IGNORED_SETTINGS},
-    recent_users::RecentUsers,
-    route_owners::RouteKey,
-};
+pub(crate) use self::{recent_users::RecentUsers, route_owners::RouteKey};
 use crate::settings::{
     BrokerSettings, Brokers, ClientMetricsSettings, Configurations, DEAD_LETTERS_TOPIC, OwnGroupSettings,
     QueueSettings, SettingChange, SettingChanges, SettingError,
@@ -173,7 +169,7 @@ pub(crate) fn configure_storage(storage: &dyn Storage, time: &TimeJudge, setting
     }
     if let Some(conditions) = storage.conditions() {
         let case = settings.is_retention_paused.then(|| Case::of_broker(&"log.retention.paused is true"));
-        conditions.set(&causes::RETENTION_PAUSED, Vec::from_iter(case));
+        conditions.set(&RETENTION_PAUSED, Vec::from_iter(case));
     }
     storage.set_producer_expiration(settings.producer_id_expiration);
     storage.set_backup_history(settings.bucket.history);

@@ -7,6 +7,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use ottla_coordinator::share::Cause;
+use ottla_health::catalogue::SKIPPED_RECORDS;
 use ottla_records::{NewRecord, Record};
 use ottla_storage::{
     Destination, PendingRecord, QueueChange, ReadError, Route, StateStoreError, conditions::Case,
@@ -22,7 +23,6 @@ use super::{
 use crate::{
     metadata::{ownership::ShardWatch, route_sources::JobTopic},
     queues::{DeadRecords, Queue, QueueError},
-    services::failures::SKIPPED_RECORDS,
     topics::read::Isolation,
 };
 

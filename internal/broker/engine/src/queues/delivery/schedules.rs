@@ -3,6 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use ottla_health::catalogue::SKIPPED_RECORDS;
 use ottla_records::{Offset, Record};
 use ottla_storage::{
     Destination, Log, PendingRecord, QueueChange, ReadError, Route, ShareKey, ShareRow, StateStoreError,
@@ -16,7 +17,6 @@ use crate::{
     metadata::ownership::ShardWatch,
     queues::{QueueError, start_at},
     records::schemas::due_time,
-    services::failures::SKIPPED_RECORDS,
     topics::read::Isolation,
 };
 

@@ -1,22 +1,19 @@
 //! Turns the failures of the engine and of the protocols into conditions. Refused records have [their own](crate::Refused).
 //!
-//! `causes` has their wording, and `streak` tells a lasting failure from a short one.
+//! `streak` tells a lasting failure from a short one.
 
-mod causes;
 mod streak;
 
 use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 
+use ottla_health::catalogue::{REFUSED_REQUESTS, TASK_FAILED, WORK_FAILS};
 use ottla_storage::{
     Clock,
     conditions::{Case, Conditions, Named},
 };
 use parking_lot::Mutex;
 
-pub(crate) use self::causes::RECORD_TOO_LARGE;
-use self::causes::{REFUSED_REQUESTS, TASK_FAILED, WORK_FAILS};
-pub use self::causes::{SKIPPED_RECORDS, UNDELIVERED_RECORDS};
-pub(crate) use self::{causes::ABORTED_TRANSACTIONS, streak::Streak};
+pub(crate) use self::streak::Streak;
 use crate::{Notices, Ownership};
 
 pub struct Failures {

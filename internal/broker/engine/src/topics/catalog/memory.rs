@@ -6,9 +6,10 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use ottla_budget::RAISE_BUDGET;
+use ottla_health::catalogue::TOO_MANY_PARTITIONS;
 use ottla_storage::conditions::Case;
 
-use super::{Catalog, CreateError, causes::TOO_MANY_PARTITIONS};
+use super::{Catalog, CreateError};
 use crate::{MQTT_REFUSED_TOPIC, is_internal, settings::TopicSettings, topic_bytes};
 
 /// A topic can always get settings of this size, so that an operator can change its retention.

@@ -10,7 +10,6 @@
 //! Invariant: only the [controller](crate::Controller) makes changes, one at a time. Each is stored before it is published.
 
 mod alter;
-mod causes;
 mod create;
 mod delete;
 mod memory;

@@ -1,9 +1,8 @@
 //! Counts the refused records of all protocols by topic and reason, and raises their conditions.
-//! `reason` sorts the refusals, `causes` has their advice, and `episode` decides when a condition begins and ends.
+//! `reason` sorts the refusals, and `episode` decides when a condition begins and ends.
 //!
 //! Accepted records never come here. The offsets of a topic show later whether it takes records again.
 
-mod causes;
 mod episode;
 mod reason;
 

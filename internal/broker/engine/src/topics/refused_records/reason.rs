@@ -1,8 +1,7 @@
 //! Sorts refusals by their remedy.
 
+use ottla_health::catalogue;
 use ottla_storage::{AppendError, conditions::Cause};
-
-use super::causes;
 
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub enum RefusedFor {
@@ -48,13 +47,13 @@ impl RefusedFor {
 
     pub(super) fn cause(self) -> &'static Cause {
         match self {
-            Self::Timestamp => &causes::REFUSED_TIMESTAMP,
-            Self::Size => &causes::REFUSED_SIZE,
-            Self::Schema => &causes::REFUSED_SCHEMA,
-            Self::Invalid => &causes::REFUSED_INVALID,
-            Self::Permission => &causes::REFUSED_PERMISSION,
-            Self::Topic => &causes::REFUSED_TOPIC,
-            Self::Storage => &causes::REFUSED_STORAGE,
+            Self::Timestamp => &catalogue::REFUSED_TIMESTAMP,
+            Self::Size => &catalogue::REFUSED_SIZE,
+            Self::Schema => &catalogue::REFUSED_SCHEMA,
+            Self::Invalid => &catalogue::REFUSED_INVALID,
+            Self::Permission => &catalogue::REFUSED_PERMISSION,
+            Self::Topic => &catalogue::REFUSED_TOPIC,
+            Self::Storage => &catalogue::REFUSED_STORAGE,
         }
     }
 }

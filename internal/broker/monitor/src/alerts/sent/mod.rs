@@ -15,7 +15,10 @@ mod fold;
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use ottla_health::{Finding, Severity};
+use ottla_health::{
+    Finding, Severity,
+    catalogue::{self, BROKER_STOPPED, DATA_RESTORED},
+};
 use ottla_records::crc::crc32c;
 use ottla_storage::conditions::fingerprint;
 use serde::{Deserialize, Serialize};
@@ -40,21 +43,6 @@ const GATHERING_MAX: i64 = 30_000;
 /// After a burst of this many messages, one more goes out in each interval. A new kind of problem does not wait for that.
 const BURST: i64 = 10;
 const MESSAGE_INTERVAL: i64 = 10 * MINUTE;
-/// The message with a new case of this code says that all earlier alerts have ended.
-const RESTORED: &str = "data-restored";
-const STOPPED: &str = "broker-stopped";
-/// The codes of one list are stages of the same fault, so they share an entry. The worst one comes first.
-const STAGES: [&[&str]; 2] = [
-    &[
-        "disk-full",
-        "inodes-exhausted",
-        "backlog-fills-disk",
-        "refused-storage",
-        "disk-limit-exceeded",
-        "disk-almost-full",
-    ],
-    &["backup-fails", "backup-behind"],
-];
 
 /// What the operator has heard. It survives restarts, and passes between the brokers of a cluster.
 #[derive(Clone, Default, Deserialize, Serialize)]
@@ -114,15 +102,15 @@ pub enum Change {
 
 /// The cases with the same code share a key if they are folded, or are stages of one fault.
 fn key(finding: &Finding) -> (&str, Option<&str>) {
-    match STAGES.iter().find(|codes| codes.contains(&&*finding.code)) {
-        Some(codes) => (codes[0], None),
+    match catalogue::find(&finding.code).and_then(|it| it.stage) {
+        Some(stage) => (stage.worst.code, None),
         None => (&finding.code, (finding.folded == 0).then_some(&finding.subject)),
     }
 }
 
 /// The lower rank stands for an entry.
-fn rank(finding: &Finding) -> Option<usize> {
-    STAGES.iter().find_map(|codes| codes.iter().position(|it| *it == finding.code))
+fn rank(finding: &Finding) -> Option<u8> {
+    Some(catalogue::find(&finding.code)?.stage?.rank)
 }
 
 /// A message names only the first cases of a code, so the largest come first.
@@ -169,8 +157,8 @@ impl SentAlerts {
     pub fn observe(&mut self, report: &Report, now: i64) {
         self.follow_clock(now);
         self.forget_ended(now);
-        if report.findings.iter().any(|it| it.code == RESTORED && !self.has(it)) {
-            // So the operator hears again of the faults that remain.
+        if report.findings.iter().any(|it| it.code == DATA_RESTORED.code && !self.has(it)) {
+            // Its message says that all earlier alerts have ended, so the operator hears again of the faults that remain.
             self.entries.iter_mut().for_each(|it| it.is_quiet = true);
         }
         let mut by_code = BTreeMap::<&str, Vec<&Finding>>::new();
@@ -253,7 +241,7 @@ impl SentAlerts {
 
     /// Keeps the reported cases from ending. A broker that has just started has not noticed its faults yet, but it knows that it runs.
     pub(crate) fn hold_undetected(&mut self, now: i64) {
-        self.reported().filter(|it| it.finding.code != STOPPED).for_each(|it| it.hold(now));
+        self.reported().filter(|it| it.finding.code != BROKER_STOPPED.code).for_each(|it| it.hold(now));
     }
 
     fn reported(&mut self) -> impl Iterator<Item = &mut Entry> {

@@ -387,3 +387,19 @@ fn a_stop_ends_one_minute_after_the_next_start() {
     }
     assert_eq!(ends, [(1060, Ended, "broker-stopped".into(), 1), (1110, Ended, "disk-full".into(), 1)]);
 }
+
+#[test]
+fn an_upgrade_never_resolves_the_alert_of_a_former_code() {
+    let upgraded = |subject: &str| Report {
+        runs: vec![(Some(2), 2)],
+        ..report([Finding { run: 2, ..case("memory-short", subject) }])
+    };
+    for (subject, expected) in [
+        ("groups", &["Begun memory-short groups"][..]),
+        ("queues", &["Begun memory-short queues", "Ended group-memory"]),
+    ] {
+        let mut sent = SentAlerts::default();
+        assert_eq!(heard(&mut sent, 0..100, |_| report([case("group-memory", "")])), ["Begun group-memory"]);
+        assert_eq!(heard(&mut sent, 100..1000, |_| upgraded(subject)), expected);
+    }
+}

@@ -4,7 +4,8 @@ use std::{fmt::Display, net::IpAddr, sync::Arc};
 
 use hyper::StatusCode;
 use ottla_engine::{Broker, Refused, RefusedFor};
-use ottla_storage::conditions::{Case, causes::MEMORY_WAITS};
+use ottla_health::catalogue::MEMORY_WAITS;
+use ottla_storage::conditions::Case;
 
 use crate::{reply::Error, request::Request};
 

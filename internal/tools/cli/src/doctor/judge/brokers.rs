@@ -3,7 +3,11 @@
 use std::collections::BTreeMap;
 
 use ottla_client::ErrorKind;
-use ottla_health::disk::{DISK_ALMOST_FULL, judge};
+use ottla_health::{
+    Cause,
+    catalogue::{DISK_ALMOST_FULL, DISK_FULL, INODES_EXHAUSTED},
+    disk::judge,
+};
 
 use super::{Commands, numbered, shared_storage};
 use crate::doctor::{
@@ -14,7 +18,7 @@ use crate::doctor::{
 /// The newest version of Fetch in Kafka 2.1.
 const FETCH_OF_2_1: i16 = 10;
 /// The conditions that replace doctor's own look at the free space.
-const LACK_OF_SPACE: [&str; 3] = ["disk-almost-full", "disk-full", "inodes-exhausted"];
+static LACK_OF_SPACE: [&Cause; 3] = [&DISK_ALMOST_FULL, &DISK_FULL, &INODES_EXHAUSTED];
 
 /// The first contact can find this fault too.
 pub const OLD_VERSION: Fault = Fault {
@@ -120,7 +124,7 @@ pub fn disks(cluster: &Cluster, ottla: Commands<'_>) -> Check {
     let mut check = Check::new("disks", format!("checked {}", counted(disks.len(), "disk")));
     check.skip(&cluster.disks.gaps);
     // An Ottla broker with a disk is alone, and knows better why it lacks space.
-    let is_reported = LACK_OF_SPACE.iter().any(|code| !cluster.conditions.cases(code).is_empty());
+    let is_reported = LACK_OF_SPACE.iter().any(|it| !cluster.conditions.cases(it.code).is_empty());
     for (id, disk) in disks {
         let subject = format!("{} of broker {id}", disk.path);
         if let Some(error) = &disk.error {

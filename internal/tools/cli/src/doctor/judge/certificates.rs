@@ -1,7 +1,7 @@
 //! Certificates of brokers that have expired, will soon, or were not renewed in time.
 
 use ottla_client::admin::ConfigResource;
-use ottla_health::certificate::{CERTIFICATE_NOT_RENEWED, judge};
+use ottla_health::{catalogue::CERTIFICATE_NOT_RENEWED, certificate::judge};
 use ottla_outbound::{Expiry, RENEWED_NAME};
 
 use super::Commands;

@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
-use ottla_health::transaction::{AGE_MAX, TRANSACTION_LONG};
+use ottla_health::{
+    DoctorCheck,
+    catalogue::{self, BUCKET_NOT_SCRUBBED, TRANSACTION_LONG},
+    transaction::AGE_MAX,
+};
 use ottla_text::amounts::time_span;
 
 use super::Commands;
@@ -18,20 +22,7 @@ use crate::doctor::{
 
 /// The check for the conditions that belong to no other, and for those that are unknown.
 const OTHERS: &str = "conditions";
-const BACKUP: &str = "backup";
-/// This note means that the broker does not know yet whether objects are missing.
-const NOT_SCRUBBED: &str = "bucket-not-scrubbed";
-/// Doctor finds these faults itself too, and knows more about them. Its findings replace the conditions.
-const JUDGED_HERE: [&str; 8] = [
-    "bucket-fails",
-    "certificate-expired",
-    "certificate-expires",
-    "database-restored",
-    "dead-letters-blocked",
-    "schedule-blocked",
-    "transaction-hanging",
-    "transaction-long",
-];
+const BACKUP: &str = DoctorCheck::Backup.name();
 /// The broker checks its backup once a day.
 const BACKUP_CHECK_AGE_MAX: Duration = Duration::from_hours(48);
 const BACKUP_CHECK_OLD: Fault = Fault {
@@ -44,17 +35,19 @@ const BACKUP_CHECK_OLD: Fault = Fault {
 
 /// Adds the conditions to the checks, and the checks that they need.
 pub fn add(checks: &mut Vec<Check>, cluster: &Cluster, flags: &Flags, ottla: Commands<'_>) {
-    let mut replaced = Vec::from(JUDGED_HERE);
+    let mut replaced = Vec::from_iter(catalogue::all().filter(|it| it.judged_by_doctor).map(|it| it.code));
     replaced.retain(|code| checks.iter().chain(&flags.storage_checks).any(|it| it.has_found(code)));
     replaced.extend((flags.max_transaction_age > Some(AGE_MAX)).then_some(TRANSACTION_LONG.code));
     for (id, answer) in &cluster.conditions.known {
         checks.extend(answer.backup.as_ref().map(|it| backup(it, *id)));
         for it in answer.conditions.iter().filter(|it| !it.cases.is_empty() || it.left_out > 0) {
-            if it.cause.code == NOT_SCRUBBED {
+            if it.cause.code == BUCKET_NOT_SCRUBBED.code {
+                // The broker does not know yet whether objects are missing.
                 let gaps = it.cases.iter().map(|case| format!("at broker {id}, {}", case.detail));
                 named(checks, "bucket", cluster).skip(&Vec::from_iter(gaps));
             } else if !replaced.contains(&&*it.cause.code) {
-                let check = named(checks, check_of(&it.cause.code), cluster);
+                let check = catalogue::find(&it.cause.code).and_then(|it| it.doctor_check);
+                let check = named(checks, check.map_or(OTHERS, DoctorCheck::name), cluster);
                 add_cases(check, it, *id, cluster.description.brokers.len() > 1, ottla);
             }
         }
@@ -108,20 +101,6 @@ fn backup(Backup { lag_ms, check_age_ms, download_bytes }: &Backup, id: i32) -> 
         check.note(format!("{} MiB are left to download", download_bytes.div_ceil(1 << 20)));
     }
     check
-}
-
-fn check_of(code: &str) -> &'static str {
-    match (code.split('-').next(), code) {
-        (Some("backup"), _) => BACKUP,
-        (Some("certificate"), _) => "certificate",
-        (Some("disk" | "inodes" | "storage"), _) => "disks",
-        (Some("queue"), _) | (_, "dead-letters-blocked" | "schedule-blocked") => "queues",
-        (Some("transaction"), _) => "producers",
-        (_, "group-memory") => OTHERS,
-        (Some("group" | "lag" | "offsets" | "records"), _)
-        | (_, "earlier-losses" | "topic-deleted" | "topic-restored") => "groups",
-        _ => OTHERS,
-    }
 }
 
 /// Finds a check, or adds it.

@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use ottla_health::{
-    consumers::{EARLIER_LOSSES, GROUP_STOPPED, LAG_EXPLAINED},
+    catalogue::{EARLIER_LOSSES, GROUP_STOPPED, LAG_EXPLAINED},
     lag::{Look, Verdict, judge},
 };
 

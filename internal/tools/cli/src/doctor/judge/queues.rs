@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 
 use ottla_health::{
+    catalogue::{DEAD_LETTERS_BLOCKED, SCHEDULE_BLOCKED},
     lag::Verdict,
-    queues::{DEAD_LETTERS_BLOCKED, Obstacle, SCHEDULE_BLOCKED, Target, obstacle, remedy},
+    queues::{Obstacle, Target, obstacle, remedy},
 };
 
 use super::{

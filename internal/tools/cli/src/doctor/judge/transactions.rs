@@ -3,7 +3,10 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use ottla_cli_shared::open_transactions::Owner;
-use ottla_health::transaction::{TRANSACTION_HANGING, TRANSACTION_LONG, excessive_age};
+use ottla_health::{
+    catalogue::{TRANSACTION_HANGING, TRANSACTION_LONG},
+    transaction::excessive_age,
+};
 
 use super::Commands;
 use crate::doctor::{

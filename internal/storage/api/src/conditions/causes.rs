@@ -1,3 +1,0 @@
-//! The causes that several layers know.
-
-pub use ottla_health::catalogue::{DISK_SLOW, MEMORY_WAITS};
