@@ -50,7 +50,7 @@ pub struct Partition {
 
 /// Where a group stands in a partition.
 #[derive(Clone, Copy, Default)]
-pub struct Place {
+pub struct GroupPosition {
     /// `None` without a commit.
     pub offset: Option<i64>,
     /// The unfinished jobs of a queue.
@@ -90,11 +90,11 @@ impl Plan {
         self.losses.contains_key(topic)
     }
 
-    /// Counts the records that a group of the topic loses unread. `place` gets the number of a partition.
-    pub fn add_reader(&mut self, group: &str, topic: &str, place: &dyn Fn(usize) -> Place) {
+    /// Counts the records that a group of the topic loses unread. `position` gets the number of a partition.
+    pub fn add_reader(&mut self, group: &str, topic: &str, position: &dyn Fn(usize) -> GroupPosition) {
         let Some(loss) = self.losses.get_mut(topic) else { return };
         let unread = loss.cuts.iter().flatten().enumerate().map(|(partition, cut)| {
-            let Place { offset, backlog } = place(partition);
+            let GroupPosition { offset, backlog } = position(partition);
             let behind = records_behind(offset.unwrap_or(0), cut.offsets.clone(), &cut.gaps);
             behind.min(backlog.unwrap_or(i64::MAX)).max(0).unsigned_abs()
         });
@@ -254,19 +254,22 @@ mod tests {
         let contents =
             Contents { topic: "orders".into(), id: id.into(), partitions: Some(partitions.into()) };
         let mut plan = Plan::new(vec![Loss::of_request(&contents)]);
-        plan.add_reader("billing", "orders", &|at| Place { offset: Some([offset, 25][at]), backlog: None });
+        plan.add_reader("billing", "orders", &|at| GroupPosition {
+            offset: Some([offset, 25][at]),
+            backlog: None,
+        });
         plan
     }
 
     #[test]
     fn a_plan_names_the_groups_that_lose_most() {
         let mut plan = plan("a", 50, 45);
-        plan.add_reader("new", "orders", &|_| Place::default());
-        plan.add_reader("queue", "orders", &|_| Place { offset: Some(0), backlog: Some(3) });
-        plan.add_reader("done", "orders", &|_| Place { offset: Some(50), backlog: None });
-        plan.add_reader("other", "payments", &|_| Place::default());
+        plan.add_reader("new", "orders", &|_| GroupPosition::default());
+        plan.add_reader("queue", "orders", &|_| GroupPosition { offset: Some(0), backlog: Some(3) });
+        plan.add_reader("done", "orders", &|_| GroupPosition { offset: Some(50), backlog: None });
+        plan.add_reader("other", "payments", &|_| GroupPosition::default());
         for group in ["a", "b", "c"] {
-            plan.add_reader(group, "orders", &|_| Place { offset: Some(49), backlog: None });
+            plan.add_reader(group, "orders", &|_| GroupPosition { offset: Some(49), backlog: None });
         }
         assert_eq!(
             plan.paragraphs(),

@@ -8,7 +8,7 @@ use crate::{ExplainsLag, catalogue, gaps::Gaps};
 pub const LAG_MAX: i64 = 10_000;
 
 /// A consumer group or a queue at one moment.
-pub struct Look<'a> {
+pub struct Observation<'a> {
     pub is_queue: bool,
     /// Whether it has members, or workers that use HTTP.
     pub is_running: bool,
@@ -41,8 +41,9 @@ pub fn records_behind(position: i64, log: Range<i64>, gaps: &Gaps) -> i64 {
     gaps.records(position.max(log.start)..log.end)
 }
 
-pub fn judge(look: &Look<'_>) -> Verdict {
-    let &Look { is_queue, is_running, known, uncommitted, limit, is_reported, has_unlisted } = look;
+pub fn judge(observation: &Observation<'_>) -> Verdict {
+    let &Observation { is_queue, is_running, known, uncommitted, limit, is_reported, has_unlisted } =
+        observation;
     let lag_max = limit.unwrap_or(LAG_MAX);
     let verdict = match is_running {
         true if known > lag_max => Verdict::Behind,
@@ -98,9 +99,10 @@ mod tests {
         ] {
             let is_reported = &|it: &str| it == code;
             let has_unlisted = &|it: &str| code.strip_prefix("more ") == Some(it);
-            let look = Look { is_queue, is_running, known, uncommitted, limit, is_reported, has_unlisted };
+            let observation =
+                Observation { is_queue, is_running, known, uncommitted, limit, is_reported, has_unlisted };
             assert_eq!(
-                judge(&look),
+                judge(&observation),
                 expected,
                 "{is_queue} {is_running} {known} {uncommitted} {limit:?} {code}"
             );

@@ -21,7 +21,7 @@ pub const MARKS_IN_USE: &str = "the group is internal: it notes which dead lette
     so it cannot be changed while that queue exists";
 
 /// The observations that decide the state of a queue. `None` means unknown.
-pub struct QueueLook {
+pub struct QueueObservation {
     pub has_topic: bool,
     /// Whether an operator has paused it.
     pub is_paused: bool,
@@ -30,7 +30,7 @@ pub struct QueueLook {
     pub has_workers: Option<bool>,
 }
 
-impl QueueLook {
+impl QueueObservation {
     /// The state that all interfaces show. `None` if it is unknown.
     pub fn state(&self) -> Option<&'static str> {
         Some(match self {

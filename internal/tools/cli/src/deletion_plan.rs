@@ -9,7 +9,7 @@ use std::{
 };
 
 use ottla_client::{Admin, admin::OffsetSpec};
-use ottla_health::deletion::{Contents, Loss, Partition, Place, Plan};
+use ottla_health::deletion::{Contents, GroupPosition, Loss, Partition, Plan};
 use tokio::time::timeout;
 
 use crate::{
@@ -141,7 +141,7 @@ async fn add_groups(admin: &Admin, plan: &mut Plan) -> Result {
         for topic in BTreeSet::from_iter(progress.keys().map(|it| &it.0)) {
             plan.add_reader(&group.id, topic, &|partition| {
                 let found = progress.get(&(Arc::clone(topic), partition as i32)).cloned().unwrap_or_default();
-                Place { offset: found.committed, backlog: found.backlog }
+                GroupPosition { offset: found.committed, backlog: found.backlog }
             });
         }
     }

@@ -14,7 +14,7 @@ use ottla_engine::{
 use ottla_health::{
     ExplainsLag, Finding, Named,
     catalogue::QUEUE_SPACE,
-    lag::{Look, Verdict, judge},
+    lag::{Observation, Verdict, judge},
     shortened,
 };
 use ottla_storage::GroupKind;
@@ -199,7 +199,7 @@ impl Findings<'_> {
         for group in lag.groups.iter().filter(|it| !it.overview.id.starts_with(RESEND_GROUP_PREFIX)) {
             let id = &*group.overview.id;
             let total = Total::of_topics(&group.topics, &|name| (self.visible)(ResourceKind::Topic, name));
-            let verdict = judge(&Look {
+            let verdict = judge(&Observation {
                 is_queue: group.overview.kind == GroupKind::Share,
                 is_running: group.overview.members > 0 || elsewhere.working.contains(id),
                 known: total.known,

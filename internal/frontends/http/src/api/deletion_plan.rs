@@ -13,7 +13,7 @@ use ottla_engine::{
     settings::{BrokerSettings, SettingChanges, TopicSettings, describe_topic},
 };
 use ottla_health::{
-    deletion::{Contents, Loss, Partition, Place, Plan},
+    deletion::{Contents, GroupPosition, Loss, Partition, Plan},
     retention::{PAUSED, Retention, Shrinking},
 };
 use ottla_storage::{GroupKind, Log, gaps::gaps_of};
@@ -223,7 +223,7 @@ async fn with_groups(request: &Request, losses: Vec<Loss>, has_hidden_topics: bo
             continue;
         };
         let places = HashMap::<_, _>::from_iter(found.iter().map(|it| {
-            let place = Place { offset: Some(it.offset.0), backlog: it.backlog.and(it.lag()) };
+            let place = GroupPosition { offset: Some(it.offset.0), backlog: it.backlog.and(it.lag()) };
             ((&*it.topic, it.partition), place)
         }));
         for topic in topics {

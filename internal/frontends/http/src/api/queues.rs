@@ -15,7 +15,7 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
     settings::{DELIVERY_PAUSED, SettingChange, SettingChanges},
 };
-use ottla_health::queues::QueueLook;
+use ottla_health::queues::QueueObservation;
 use ottla_monitor::{Missing, PEER_TIMEOUT, other_nodes};
 use ottla_storage::GroupKind;
 use serde::Deserialize;
@@ -260,11 +260,11 @@ pub(super) async fn queue_state(
     let is_failing = progress.iter().any(Progress::is_failing);
     // Only the leader of a partition knows its jobs in flight.
     let is_complete = progress.iter().all(|it| it.in_flight.is_some());
-    let look = QueueLook {
+    let observation = QueueObservation {
         has_topic: !progress.is_empty(),
         is_paused: broker.live_settings().queue_settings(id).is_paused,
         is_failing: (is_failing || is_complete).then_some(is_failing),
         has_workers,
     };
-    look.state()
+    observation.state()
 }

@@ -3,21 +3,21 @@
 //! | module | contents |
 //! |---|---|
 //! | `wait` | whether a group is stuck in a partition, or falls behind |
-//! | `habit` | the pauses that are usual for a group |
+//! | `usual_pause` | the pauses that are usual for a group |
 //! | `risk` | whether its unread records will soon be gone |
 //!
 //! All times are milliseconds.
 
-mod habit;
 mod risk;
+mod usual_pause;
 mod wait;
 
 pub use ottla_text::amounts::time_span;
 
 pub use self::{
-    habit::Habit,
     risk::{Backlog, Limits, Risk},
-    wait::{Look, Verdict, Wait},
+    usual_pause::UsualPause,
+    wait::{Observation, Verdict, Wait},
 };
 
 const MINUTE: i64 = 60_000;

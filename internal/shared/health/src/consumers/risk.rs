@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Habit, Look, MINUTE, Wait, time_span};
+use super::{MINUTE, Observation, UsualPause, Wait, time_span};
 
 /// The limits that apply to a partition. `None` stands for no limit.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,26 +32,26 @@ pub enum Risk {
 
 impl Limits {
     /// How long a group must lose ground before its records can be at risk.
-    pub fn patience_ms(&self, patience_ms: i64) -> i64 {
-        self.retention_ms.map_or(MINUTE, |it| it / 4).min(patience_ms).min(MINUTE)
+    pub fn grace_ms(&self, stuck_after_ms: i64) -> i64 {
+        self.retention_ms.map_or(MINUTE, |it| it / 4).min(stuck_after_ms).min(MINUTE)
     }
 
     pub fn risk(
         &self,
         wait: &Wait,
-        look: Look,
+        observation: Observation,
         backlog: Backlog,
-        habit: Option<Habit>,
-        patience_ms: i64,
+        usual_pause: Option<UsualPause>,
+        stuck_after_ms: i64,
     ) -> Option<Risk> {
-        let patience_ms = self.patience_ms(patience_ms);
-        let loses_ground = wait.loses_ground(look, patience_ms);
+        let grace_ms = self.grace_ms(stuck_after_ms);
+        let loses_ground = wait.loses_ground(observation, grace_ms);
         let is_aging = backlog
             .age_ms
             .zip(backlog.least_age_ms)
-            .is_some_and(|(age, least)| age.saturating_sub(least) >= patience_ms);
-        let usual_ms = Habit::tolerance_ms(habit, 0);
-        let returns_in_time = |limit_ms: i64| wait.age_ms(look.at) < usual_ms && usual_ms < limit_ms;
+            .is_some_and(|(age, least)| age.saturating_sub(least) >= grace_ms);
+        let usual_ms = UsualPause::tolerance_ms(usual_pause, 0);
+        let returns_in_time = |limit_ms: i64| wait.age_ms(observation.at) < usual_ms && usual_ms < limit_ms;
         let by_age = self.retention_ms.filter(|it| !returns_in_time(*it)).zip(backlog.age_ms);
         let by_age = by_age.filter(|(limit_ms, age_ms)| *age_ms >= limit_ms / 4 * 3);
         let is_filled = |limit: Option<u64>| limit.is_some_and(|it| backlog.bytes >= it / 4 * 3);
@@ -83,14 +83,14 @@ mod tests {
     use super::*;
     use crate::consumers::{DAY_MS, HOUR};
 
-    fn risk(limits: Limits, hours: i64, position: i64, habit: Option<Habit>) -> Option<Risk> {
-        let first = Look { work: 0, position: 0, end: 1000, at: 0 };
-        let look = Look { work: position, position, at: hours * HOUR, ..first };
+    fn risk(limits: Limits, hours: i64, position: i64, usual_pause: Option<UsualPause>) -> Option<Risk> {
+        let first = Observation { work: 0, position: 0, end: 1000, at: 0 };
+        let observation = Observation { work: position, position, at: hours * HOUR, ..first };
         let mut wait = Wait::new(first, 0);
-        wait.observe(look, 5 * MINUTE);
-        let age_ms = Some(look.at);
-        let backlog = Backlog { age_ms, least_age_ms: age_ms, bytes: look.lag() as u64 };
-        limits.risk(&wait, look, backlog, habit, 5 * MINUTE)
+        wait.observe(observation, 5 * MINUTE);
+        let age_ms = Some(observation.at);
+        let backlog = Backlog { age_ms, least_age_ms: age_ms, bytes: observation.lag() as u64 };
+        limits.risk(&wait, observation, backlog, usual_pause, 5 * MINUTE)
     }
 
     #[test]
@@ -108,10 +108,10 @@ mod tests {
     fn a_group_that_catches_up_or_usually_returns_in_time_is_not_at_risk() {
         let limits = Limits { retention_ms: Some(DAY_MS), ..Limits::default() };
         assert_eq!(risk(limits, 20, 10, None), None);
-        let habit = |hours: i64| {
-            let first = Habit::after_return(None, hours * HOUR, -hours * HOUR);
-            Some(Habit::after_return(Some(first), hours * HOUR, 0))
+        let usual_pause = |hours: i64| {
+            let first = UsualPause::after_return(None, hours * HOUR, -hours * HOUR);
+            Some(UsualPause::after_return(Some(first), hours * HOUR, 0))
         };
-        assert_eq!([18, 24].map(|it| risk(limits, 19, 0, habit(it)).is_some()), [false, true]);
+        assert_eq!([18, 24].map(|it| risk(limits, 19, 0, usual_pause(it)).is_some()), [false, true]);
     }
 }

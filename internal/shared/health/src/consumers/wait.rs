@@ -11,7 +11,7 @@ const PAUSE_FACTOR_MAX: i64 = 8;
 
 /// One observation of a group in a partition.
 #[derive(Clone, Copy, Debug)]
-pub struct Look {
+pub struct Observation {
     /// A number that changes only when the group gets past its oldest record, such as its committed offset.
     pub work: i64,
     /// The first offset that the group could read and has not.
@@ -48,7 +48,7 @@ pub struct Wait {
     growing_periods: u8,
 }
 
-impl Look {
+impl Observation {
     pub fn lag(self) -> i64 {
         self.end.saturating_sub(self.position).max(0)
     }
@@ -56,34 +56,34 @@ impl Look {
 
 impl Wait {
     /// `idle_ms` is the time since the group's last commit.
-    pub fn new(look: Look, idle_ms: i64) -> Self {
+    pub fn new(observation: Observation, idle_ms: i64) -> Self {
         Self {
             verdict: Verdict::Healthy,
-            work: look.work,
-            still_since: look.at,
+            work: observation.work,
+            still_since: observation.at,
             idle_ms,
             has_moved: false,
-            mark: look.end,
-            marked_at: look.at,
-            marked_lag: look.lag(),
-            period_began_at: look.at,
-            period_lag: look.lag(),
+            mark: observation.end,
+            marked_at: observation.at,
+            marked_lag: observation.lag(),
+            period_began_at: observation.at,
+            period_lag: observation.lag(),
             growing_periods: 0,
         }
     }
 
-    /// Adds an observation. If the group has just returned after `patience_ms` or more, the result is the length of its pause.
-    pub fn observe(&mut self, look: Look, patience_ms: i64) -> Option<i64> {
-        let now = look.at;
-        let lag = look.lag();
+    /// Adds an observation. If the group has just returned after `stuck_after_ms` or more, the result is the length of its pause.
+    pub fn observe(&mut self, observation: Observation, stuck_after_ms: i64) -> Option<i64> {
+        let now = observation.at;
+        let lag = observation.lag();
         let still_ms = self.still_ms(now);
         let age_ms = self.age_ms(now);
-        let has_moved = look.work != self.work;
+        let has_moved = observation.work != self.work;
         let mut pause_ms = None;
         if has_moved {
             let idle_ms = self.idle_ms.clamp(0, still_ms.saturating_mul(PAUSE_FACTOR_MAX - 1));
-            pause_ms = (still_ms >= patience_ms && self.marked_lag > 0).then_some(still_ms + idle_ms);
-            self.work = look.work;
+            pause_ms = (still_ms >= stuck_after_ms && self.marked_lag > 0).then_some(still_ms + idle_ms);
+            self.work = observation.work;
             self.still_since = now;
             self.idle_ms = 0;
             self.has_moved = true;
@@ -98,22 +98,22 @@ impl Wait {
             }
             Verdict::FallsBehind => self.period_lag = self.period_lag.max(lag),
             Verdict::Healthy if lag == 0 || self.marked_lag == 0 => {
-                *self = Self { has_moved: self.has_moved, ..Self::new(look, self.idle_ms(now)) };
+                *self = Self { has_moved: self.has_moved, ..Self::new(observation, self.idle_ms(now)) };
             }
             Verdict::Healthy | Verdict::Stuck => {}
         }
-        if has_moved && look.position >= self.mark {
-            self.mark = look.end;
+        if has_moved && observation.position >= self.mark {
+            self.mark = observation.end;
             self.marked_at = now;
             self.marked_lag = lag;
         }
         pause_ms
     }
 
-    /// Applies the rules after an observation. `tolerance_ms` is [the time that records may wait](super::Habit::tolerance_ms).
-    pub fn judge(&mut self, look: Look, tolerance_ms: i64) -> Verdict {
-        let now = look.at;
-        let lag = look.lag();
+    /// Applies the rules after an observation. `tolerance_ms` is [the time that records may wait](super::UsualPause::tolerance_ms).
+    pub fn judge(&mut self, observation: Observation, tolerance_ms: i64) -> Verdict {
+        let now = observation.at;
+        let lag = observation.lag();
         if self.verdict != Verdict::FallsBehind && now - self.period_began_at >= tolerance_ms {
             self.growing_periods =
                 if lag > self.period_lag { self.growing_periods.saturating_add(1) } else { 0 };
@@ -132,9 +132,9 @@ impl Wait {
         self.verdict
     }
 
-    /// Excuses the time so far if the group has just worked on records of another partition that have waited as long. Some clients
+    /// Restarts the time without progress if the group has just worked on records of another partition that have waited as long. Some clients
     /// read a backlog one partition after the other.
-    pub fn excuse_behind(&mut self, other_marked_at: i64, now: i64) {
+    pub fn discount_wait_behind(&mut self, other_marked_at: i64, now: i64) {
         if self.verdict == Verdict::Healthy && other_marked_at <= self.marked_at {
             self.still_since = now;
         }
@@ -172,36 +172,37 @@ impl Wait {
         now.saturating_sub(self.marked_at).max(0)
     }
 
-    pub fn has_waited(&self, look: Look, for_ms: i64) -> bool {
-        look.lag() > 0 && self.age_ms(look.at) >= for_ms.max(1)
+    pub fn has_waited(&self, observation: Observation, for_ms: i64) -> bool {
+        observation.lag() > 0 && self.age_ms(observation.at) >= for_ms.max(1)
     }
 
     /// Whether records have waited for this long, and the group is not catching up.
-    pub fn loses_ground(&self, look: Look, for_ms: i64) -> bool {
-        self.has_waited(look, for_ms) && (look.lag() >= self.marked_lag || self.still_ms(look.at) >= for_ms)
+    pub fn loses_ground(&self, observation: Observation, for_ms: i64) -> bool {
+        self.has_waited(observation, for_ms)
+            && (observation.lag() >= self.marked_lag || self.still_ms(observation.at) >= for_ms)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::{Verdict::*, *};
-    use crate::consumers::Habit;
+    use crate::consumers::UsualPause;
 
-    const PATIENCE: i64 = 300_000;
+    const STUCK_AFTER_MS: i64 = 300_000;
 
     /// Looks once a minute. `at` gives the committed offset, the start of the log and its end. Returns each change of the verdict.
     fn changes(minutes: i64, at: impl Fn(i64) -> (i64, i64, i64)) -> Vec<(i64, Verdict)> {
         let mut wait = None;
-        let mut habit = None;
+        let mut usual_pause = None;
         let mut changes = Vec::new();
         for minute in 0..minutes {
             let (work, start, end) = at(minute);
-            let look = Look { work, position: work.max(start), end, at: minute * 60_000 };
-            let wait = wait.get_or_insert(Wait::new(look, 0));
-            if let Some(pause_ms) = wait.observe(look, PATIENCE) {
-                habit = Some(Habit::after_return(habit, pause_ms, look.at));
+            let observation = Observation { work, position: work.max(start), end, at: minute * 60_000 };
+            let wait = wait.get_or_insert(Wait::new(observation, 0));
+            if let Some(pause_ms) = wait.observe(observation, STUCK_AFTER_MS) {
+                usual_pause = Some(UsualPause::after_return(usual_pause, pause_ms, observation.at));
             }
-            let verdict = wait.judge(look, Habit::tolerance_ms(habit, PATIENCE));
+            let verdict = wait.judge(observation, UsualPause::tolerance_ms(usual_pause, STUCK_AFTER_MS));
             if verdict != changes.last().map_or(Healthy, |(_, it)| *it) {
                 changes.push((minute, verdict));
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ottla_client::Admin;
-use ottla_health::queues::QueueLook;
+use ottla_health::queues::QueueObservation;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -45,7 +45,7 @@ pub async fn run(context: &Context) -> Result {
     for queue in &queues {
         let Some(it) = context.check(describe::ask(admin, &mut brokers, queue).await) else { continue };
         let members = describe::members(admin, queue).await?;
-        let look = QueueLook {
+        let observation = QueueObservation {
             has_topic: !it.has_no_topic(),
             is_paused: it.is_paused_by_operator,
             is_failing: Some(it.is_paused),
@@ -53,7 +53,7 @@ pub async fn run(context: &Context) -> Result {
         };
         let dead = letters.get(queue).and_then(OpenLetters::total);
         let total = |name| it.total(name).filter(|_| !it.has_no_topic());
-        table.push(row![queue, look.state(), members, total("unfinished"), total("running"), dead]);
+        table.push(row![queue, observation.state(), members, total("unfinished"), total("running"), dead]);
     }
     context.print_or(&table, "There are no queues.")
 }

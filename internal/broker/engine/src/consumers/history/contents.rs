@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_health::{
     Weight, by_importance,
-    consumers::{DAY_MS, Habit, WARNING_MS, Wait},
+    consumers::{DAY_MS, UsualPause, WARNING_MS, Wait},
 };
 use ottla_records::{LogId, TimestampMs, TopicId, crc::crc32c};
 use serde::{Deserialize, Serialize};
@@ -34,7 +34,7 @@ pub(crate) struct Contents {
     pub(crate) faults: BTreeMap<PairKey, Tracked>,
     /// By group and topic.
     #[serde(rename = "habits")]
-    pub(crate) usual_pauses: BTreeMap<PairKey, Habit>,
+    pub(crate) usual_pauses: BTreeMap<PairKey, UsualPause>,
     /// The topics that a backup still has. The latest deletion comes last.
     pub(crate) deleted_topics: Vec<Deletion>,
     /// On a single broker, the CRC-32C of each name whose topic was deleted, with the time. The latest deletion comes last.
@@ -147,7 +147,7 @@ pub(crate) enum Change {
     Survived(TopicId),
     Counted(u64, Option<i64>),
     Fault(PairKey, Option<Tracked>),
-    UsualPause(PairKey, Option<Habit>),
+    UsualPause(PairKey, Option<UsualPause>),
     DeletedTopic(Deletion),
     /// The name of a topic, and the time of its deletion.
     DeletedName(String, i64),
@@ -348,7 +348,7 @@ mod tests {
             Contents::read(Some(r#"{"habits": {"7": {"pause_ms": 600000, "returned_at": 0}}}"#)).unwrap();
         let usual_pause = contents.usual_pauses[&PairKey(7)];
         assert_eq!(usual_pause.usual_ms(), None);
-        assert_eq!(Habit::after_return(Some(usual_pause), 700_000, DAY_MS).usual_ms(), Some(600_000));
+        assert_eq!(UsualPause::after_return(Some(usual_pause), 700_000, DAY_MS).usual_ms(), Some(600_000));
     }
 
     #[test]
@@ -382,7 +382,7 @@ mod tests {
             (loss.records, loss.reported_records, loss.is_news(at))
         };
         let mut contents = Contents::default();
-        let usual_pause = Habit::after_return(Some(Habit::after_return(None, 10, 10)), 8, 20);
+        let usual_pause = UsualPause::after_return(Some(UsualPause::after_return(None, 10, 10)), 8, 20);
         contents.apply(&Change::UsualPause(PairKey::of_topic("g", TopicId([255; 16])), Some(usual_pause)));
         assert_eq!(lose(&mut contents, 100, 0), (10, 10, true));
         assert_eq!(lose(&mut contents, 200, 150), (20, 20, true));

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use ottla_health::{
-    consumers::{Backlog, Habit, Limits, Look, Risk, Verdict, WARNING_MS, Wait},
+    consumers::{Backlog, Limits, Observation, Risk, UsualPause, Verdict, WARNING_MS, Wait},
     lag::{LAG_MAX, records_behind},
 };
 use ottla_storage::{
@@ -71,12 +71,12 @@ impl Reviewer<'_> {
             }
         }
         let usual_pause = self.follow_usual_pause(pause_key, group, pause_ms, &observed, now);
-        let tolerance_ms = Habit::tolerance_ms(usual_pause, self.stuck_after_ms);
+        let tolerance_ms = UsualPause::tolerance_ms(usual_pause, self.stuck_after_ms);
         let old_work = observed.iter().filter_map(|it| it.tracked.wait.old_work(now)).min();
         let is_held_back = self.is_held_back(group, facts);
         let is_suspect = |it: &Observed<'_>| it.lag() > 0 || it.tracked.wait.verdict() != Verdict::Healthy;
         let has_waited =
-            |it: &Observed<'_>| it.tracked.wait.age_ms(now) >= limits.patience_ms(self.stuck_after_ms);
+            |it: &Observed<'_>| it.tracked.wait.age_ms(now) >= limits.grace_ms(self.stuck_after_ms);
         let members = match observed.iter().any(|it| is_suspect(it) && has_waited(it)) {
             true => Members::load(self.broker, &self.settings, group).await?,
             false => None,
@@ -85,7 +85,7 @@ impl Reviewer<'_> {
         let runs = members.as_ref().map_or(group.has_members, |it| it.subscription.may_have(&topic.name))
             || self.broker.queues().has_http_workers(&group.id);
         for Observed { position, tracked, observation, .. } in &mut observed {
-            old_work.into_iter().for_each(|since| tracked.wait.excuse_behind(since, now));
+            old_work.into_iter().for_each(|since| tracked.wait.discount_wait_behind(since, now));
             let is_stuck_without_lag = observation.lag() == 0 && tracked.wait.verdict() == Verdict::Stuck;
             if is_held_back
                 || (is_stuck_without_lag
@@ -126,7 +126,12 @@ impl Reviewer<'_> {
     }
 
     /// Whether consumers wait for new records. They commit nothing until one arrives.
-    fn has_returned(&self, position: &GroupPosition, observation: Look, members: Option<&Members>) -> bool {
+    fn has_returned(
+        &self,
+        position: &GroupPosition,
+        observation: Observation,
+        members: Option<&Members>,
+    ) -> bool {
         let now = self.broker.clock().monotonic();
         let fetches = &self.broker.env().fetch_positions;
         let is_recent = &|it: &Position| now <= it.fetched_at + FETCH_PAUSE_MAX;
@@ -143,10 +148,11 @@ impl Reviewer<'_> {
         pause_ms: Option<i64>,
         observed: &[Observed<'_>],
         now: i64,
-    ) -> Option<Habit> {
+    ) -> Option<UsualPause> {
         let history = &self.broker.env().consumer_history;
         let known = history.contents().usual_pauses.get(&key).copied();
-        let usual_pause = pause_ms.map(|pause_ms| Habit::after_return(known, pause_ms, now)).or(known)?;
+        let usual_pause =
+            pause_ms.map(|pause_ms| UsualPause::after_return(known, pause_ms, now)).or(known)?;
         if Some(usual_pause) != known {
             history.change(Change::UsualPause(key, Some(usual_pause)));
         }
@@ -191,7 +197,7 @@ impl Reviewer<'_> {
         &self,
         it: &Observed<'_>,
         limits: Limits,
-        usual_pause: Option<Habit>,
+        usual_pause: Option<UsualPause>,
         facts: &Facts,
     ) -> Option<Risk> {
         let Observed { position, bounds, tracked, observation, .. } = it;
@@ -221,7 +227,7 @@ impl Reviewer<'_> {
     fn explain_lag(
         &self,
         observed: &[Observed<'_>],
-        usual_pause: Option<Habit>,
+        usual_pause: Option<UsualPause>,
         runs: bool,
         now: i64,
     ) -> Option<LagExplanation> {
@@ -245,7 +251,7 @@ impl Reviewer<'_> {
         if waiting.peek().is_some() {
             let keeps_up = runs && waiting.any(|it| it.tracked.wait.has_moved());
             let explanation =
-                usual_pause.and_then(Habit::usual_ms).map(LagExplanation::Pauses).filter(|_| !keeps_up);
+                usual_pause.and_then(UsualPause::usual_ms).map(LagExplanation::Pauses).filter(|_| !keeps_up);
             return explanation.or(keeps_up.then_some(LagExplanation::KeepsUp)).filter(|_| seems_wrong);
         }
         let is_blocked = |it: &&Observed<'_>| {

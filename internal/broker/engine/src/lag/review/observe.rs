@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_health::consumers::{Limits, Look, Verdict, Wait};
+use ottla_health::consumers::{Limits, Observation, Verdict, Wait};
 use ottla_records::Offset;
 use ottla_storage::{GroupListing, LogBounds, deletion_notes, gaps::gaps_of};
 use tokio::time::timeout;
@@ -32,7 +32,7 @@ pub(super) struct Observed<'a> {
     pub(super) key: PairKey,
     pub(super) bounds: LogBounds,
     pub(super) tracked: Tracked,
-    pub(super) observation: Look,
+    pub(super) observation: Observation,
     pub(super) lost: u64,
     pub(super) skipped: u64,
 }
@@ -127,10 +127,10 @@ impl Reviewer<'_> {
                 _ => 0,
             };
             let rank = rank.max(gaps.rank(empty_until.max(bounds.log_start.0)));
-            Look { work, position: rank, end: gaps.rank(end), at: now }
+            Observation { work, position: rank, end: gaps.rank(end), at: now }
         };
         let is_old = known.is_some_and(|it| {
-            it.wait.has_waited(observation_from(empty_until), limits.patience_ms(self.stuck_after_ms))
+            it.wait.has_waited(observation_from(empty_until), limits.grace_ms(self.stuck_after_ms))
         });
         if timestamp.is_none()
             && (bounds.log_start.0..end).contains(&empty_until)

@@ -18,13 +18,16 @@ pub struct Certificates {
 
 impl Certificates {
     /// Begins a handshake with each open address. Other checks report the addresses at which that fails.
-    pub async fn read(network: &Network, patience: Duration) -> Self {
+    pub async fn read(network: &Network, time_limit: Duration) -> Self {
         let visits = network.visits.iter().filter(|_| network.protocol.ends_with("SSL"));
         let reads = stream::iter(visits).map(|(address, visit)| async move {
             let (ip, _) = visit.iter().flatten().find(|(_, it)| !matches!(it, Contact::Closed(_)))?;
             let host = address.rsplit_once(':')?.0.trim_matches(['[', ']']);
             let read = async { presented_certificates(TcpStream::connect(ip).await?, host).await };
-            Some((address.clone(), Expiry::of(&timeout(patience, read).await.ok()?.ok()?, UnixTime::now())?))
+            Some((
+                address.clone(),
+                Expiry::of(&timeout(time_limit, read).await.ok()?.ok()?, UnixTime::now())?,
+            ))
         });
         let presented: Vec<_> = reads.buffer_unordered(VISITS_MAX).collect().await;
         Self { presented: presented.into_iter().flatten().collect(), now: jiff::Timestamp::now().as_second() }

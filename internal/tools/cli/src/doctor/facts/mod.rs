@@ -37,7 +37,7 @@ use watch::Watch;
 
 const TIMEOUT: &str = "default.api.timeout.ms";
 /// How long a small request may take, unless the user has set a time limit.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIME_LIMIT: Duration = Duration::from_secs(3);
 /// How many topics to describe at once. This keeps responses below the client's size limit.
 const TOPICS_MAX: usize = 1000;
 
@@ -108,9 +108,9 @@ pub struct Partial<T> {
 /// Gathers all facts. Fails only if a setting is wrong.
 pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
     context.client(&[], &[])?;
-    let patience = context.property(TIMEOUT).map_or(PATIENCE, |_| context.timeout());
-    let network = Network::explore(context, patience).await?;
-    let certificates = Certificates::read(&network, patience).await;
+    let time_limit = context.property(TIMEOUT).map_or(TIME_LIMIT, |_| context.timeout());
+    let network = Network::explore(context, time_limit).await?;
+    let certificates = Certificates::read(&network, time_limit).await;
     let Some((description, reached)) = network.usable() else {
         return Ok(Facts { network, certificates, cluster: None });
     };
@@ -119,7 +119,7 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
     let is_all_reached =
         BTreeSet::from_iter(reached.iter().map(|it| &it.address)).len() == description.brokers.len();
     let (call, connect) =
-        if is_all_reached { (context.timeout(), patience) } else { (patience, patience / 4) };
+        if is_all_reached { (context.timeout(), time_limit) } else { (time_limit, time_limit / 4) };
     let call = milliseconds(call);
     let connect = milliseconds(connect);
     let seeds = match network.single_broker() {
@@ -138,7 +138,7 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
     let of_quorum = context.client(&[("socket.connection.setup.timeout.ms", &connect)], &overrides)?.admin();
     let (versions, quorum, settings, disks, (mut topics, in_sync_min, schedules), (mut groups, share_groups)) = tokio::join!(
         admin.describe_api_versions(ids()),
-        timeout(patience, of_quorum.describe_quorum()),
+        timeout(time_limit, of_quorum.describe_quorum()),
         admin.describe_configs(ids().map(ConfigResource::Broker)),
         admin.describe_log_dirs(ids()),
         topics(&admin),
@@ -182,7 +182,7 @@ pub async fn gather(flags: &Flags, context: &Context) -> Result<Facts> {
     if let Some(name) = &flags.probe
         && let Some(topic) = context.check(crate::lookup::topic(&admin, name).await)
     {
-        cluster.probe = Some(probe::send(context, seeds, &topic.name, patience.saturating_mul(2)).await);
+        cluster.probe = Some(probe::send(context, seeds, &topic.name, time_limit.saturating_mul(2)).await);
     }
     if let Some(duration) = flags.watch {
         cluster.watch = Some(Watch::run(&admin, duration).await?);

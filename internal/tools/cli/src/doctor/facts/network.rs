@@ -45,11 +45,11 @@ pub enum Contact {
 
 impl Network {
     /// Tries the bootstrap addresses, and then those that the cluster advertises.
-    pub async fn explore(context: &Context, patience: Duration) -> Result<Self> {
+    pub async fn explore(context: &Context, time_limit: Duration) -> Result<Self> {
         let seeds: Vec<_> = lookup::distinct(&context.seeds).into_iter().map(String::from).collect();
         let protocol = context.property("security.protocol").unwrap_or("PLAINTEXT").trim().to_uppercase();
         let mut visitor =
-            Visitor { context, patience, has_tls: protocol.ends_with("SSL"), single_broker: None };
+            Visitor { context, time_limit, has_tls: protocol.ends_with("SSL"), single_broker: None };
         let mut network = Self { visits: visitor.all(&seeds).await?, seeds, protocol };
         visitor.single_broker = network.single_broker();
         let advertised = network.cluster().into_iter().flat_map(|it| &it.brokers).map(|it| &it.address);
@@ -101,7 +101,7 @@ pub fn leads_elsewhere(error: &Error) -> bool {
 
 struct Visitor<'a> {
     context: &'a Context,
-    patience: Duration,
+    time_limit: Duration,
     has_tls: bool,
     /// See [`Network::single_broker`].
     single_broker: Option<(i32, String)>,
@@ -114,7 +114,7 @@ impl Visitor<'_> {
     }
 
     async fn visit(&self, address: &str) -> Result<Visit> {
-        let ips: BTreeSet<_> = match timeout(self.patience, look_up(address)).await {
+        let ips: BTreeSet<_> = match timeout(self.time_limit, look_up(address)).await {
             Ok(Ok(ips)) => ips.into_iter().collect(),
             Ok(Err(error)) => return Ok(Err(error.to_string())),
             Err(_) => return Ok(Err("the name server did not answer in time".into())),
@@ -124,7 +124,7 @@ impl Visitor<'_> {
     }
 
     async fn contact(&self, address: &str, ip: SocketAddr) -> Result<Contact> {
-        match timeout(self.patience, TcpStream::connect(ip)).await {
+        match timeout(self.time_limit, TcpStream::connect(ip)).await {
             Ok(Ok(_)) => {}
             Ok(Err(error)) => return Ok(Contact::Closed(error.to_string())),
             Err(_) => return Ok(Contact::Closed("the connection timed out".into())),
@@ -145,7 +145,7 @@ impl Visitor<'_> {
     }
 
     fn admin(&self, seeds: &str) -> Result<Admin> {
-        let overrides = [("bootstrap.servers", seeds), (TIMEOUT, &milliseconds(self.patience))];
+        let overrides = [("bootstrap.servers", seeds), (TIMEOUT, &milliseconds(self.time_limit))];
         Ok(self.context.client(&[], &overrides)?.admin())
     }
 }

@@ -4,7 +4,7 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use ottla_health::{
     catalogue::{EARLIER_LOSSES, GROUP_STOPPED, LAG_EXPLAINED},
-    lag::{Look, Verdict, judge},
+    lag::{Observation, Verdict, judge},
 };
 
 use super::{Commands, numbered};
@@ -94,13 +94,13 @@ pub fn lag(cluster: &Cluster, lag_max: Option<i64>, ottla: Commands<'_>) -> Chec
             check.find(fault, id, behind(group), ottla.about("group describe", id, ""));
         }
         // The broker knows that the deleted records were no loss, or has reported them earlier.
-        let is_excused = || {
+        let is_explained = || {
             [&LAG_EXPLAINED, &GROUP_STOPPED, &EARLIER_LOSSES]
                 .iter()
                 .any(|it| cluster.conditions.has(it.code, id))
         };
         outside_the_log(&mut check, group, ottla, &|committed, (start, end)| {
-            committed > end || (committed < start && !is_excused())
+            committed > end || (committed < start && !is_explained())
         });
     }
     check
@@ -150,7 +150,8 @@ pub fn verdict(
     let uncommitted = uncommitted(progress).unwrap_or(0);
     let known = group.lag();
     let has_unlisted = &|code: &str| cluster.conditions.has_unlisted(code);
-    let verdict = judge(&Look { is_queue, is_running, known, uncommitted, limit, is_reported, has_unlisted });
+    let verdict =
+        judge(&Observation { is_queue, is_running, known, uncommitted, limit, is_reported, has_unlisted });
     if verdict == Verdict::Unknown {
         check.skip(&[format!(
             "group {id} has no commit in partitions with {}; they wait, unless its consumers started at the end",

@@ -11,7 +11,7 @@ const WEEK_AND_A_DAY: i64 = 8 * DAY_MS;
 
 /// The recent pauses from which a group has returned. Version 0.6.0 stores only the first two fields.
 #[derive(Clone, Copy, Debug, Deserialize, Eq, PartialEq, Serialize)]
-pub struct Habit {
+pub struct UsualPause {
     /// The longest pause, and its end.
     pause_ms: i64,
     returned_at: i64,
@@ -29,8 +29,8 @@ struct Pause {
     returned_at: i64,
 }
 
-impl Habit {
-    /// The habit after a return.
+impl UsualPause {
+    /// The pauses after a return.
     pub fn after_return(known: Option<Self>, pause_ms: i64, now: i64) -> Self {
         let new = Pause { ms: pause_ms, returned_at: now };
         let Some(known) = known else {
@@ -59,8 +59,11 @@ impl Habit {
     }
 
     /// How long records may wait for a group before that is a fault.
-    pub fn tolerance_ms(habit: Option<Self>, patience_ms: i64) -> i64 {
-        habit.and_then(Self::usual_ms).map_or(0, |ms| ms.saturating_add(ms / 4)).saturating_add(patience_ms)
+    pub fn tolerance_ms(usual_pause: Option<Self>, stuck_after_ms: i64) -> i64 {
+        usual_pause
+            .and_then(Self::usual_ms)
+            .map_or(0, |ms| ms.saturating_add(ms / 4))
+            .saturating_add(stuck_after_ms)
     }
 
     /// Whether the pauses were outages after all, because the group has run without one since `running_since`, or has not returned again.
@@ -108,7 +111,9 @@ mod tests {
 
     /// Each return is the length of a pause and its end, in minutes.
     fn usual_minutes(returns: impl IntoIterator<Item = (i64, i64)>) -> Option<i64> {
-        let add = |habit, (pause, at)| Some(Habit::after_return(habit, pause * MINUTE, at * MINUTE));
+        let add = |usual_pause, (pause, at)| {
+            Some(UsualPause::after_return(usual_pause, pause * MINUTE, at * MINUTE))
+        };
         returns.into_iter().fold(None, add)?.usual_ms().map(|it| it / MINUTE)
     }
 
@@ -146,9 +151,9 @@ mod tests {
     }
 
     #[test]
-    fn a_service_that_runs_for_a_day_has_no_habit() {
-        let habit = Habit::after_return(None, 600_000, 0);
-        let is_over = |running_since| habit.is_over(running_since, 2 * DAY_MS);
+    fn a_service_that_runs_for_a_day_has_no_usual_pause() {
+        let usual_pause = UsualPause::after_return(None, 600_000, 0);
+        let is_over = |running_since| usual_pause.is_over(running_since, 2 * DAY_MS);
         assert_eq!([None, Some(DAY_MS), Some(0)].map(is_over), [false, false, true]);
     }
 }
