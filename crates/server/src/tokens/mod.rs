@@ -191,8 +191,7 @@ impl TokenCheck for Tokens {
             // If this fails, the thread has such a request already.
             let _ = self.unknown_key.try_send(());
         }
-        let user = checked.map(|it| TokenUser { name: it.name, expires_in: it.expires_in });
-        user.map_err(|why| match self.has_keys() {
+        checked.map_err(|why| match self.has_keys() {
             true => why.to_string(),
             false => "the broker has no keys of the identity provider".into(),
         })

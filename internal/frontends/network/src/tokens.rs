@@ -1,14 +1,8 @@
 //! The check of signed tokens, as the protocols see it.
 
-use std::{fmt, time::Duration};
+use std::fmt;
 
-/// A user whose token was valid.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct TokenUser {
-    pub name: String,
-    /// How long the token is valid.
-    pub expires_in: Duration,
-}
+pub use ottla_engine::rules::token::TokenUser;
 
 /// Checks tokens of identity providers.
 pub trait TokenCheck: fmt::Debug + Send + Sync {

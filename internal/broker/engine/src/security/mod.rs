@@ -24,6 +24,7 @@ use std::{
     },
 };
 
+pub use ottla_security::SECURITY_TEXT_MAX;
 use ottla_security::{Acls, Credential, Decoys, Mechanism, Policy, QuotaUsage, Quotas};
 use ottla_storage::{AccessMark, SecurityChange, SecurityRows, StateStoreError, UserRow};
 use parking_lot::{Mutex, RwLock};
@@ -43,8 +44,6 @@ use crate::{Catalog, Env, settings::BrokerSettings};
 pub const ADMIN: &str = ottla_storage::ADMIN;
 /// The setting with the first password of that user.
 pub const ADMIN_PASSWORD: &str = "admin.password";
-/// The maximum length of each text of a permission, and of a user's name, in bytes.
-pub const SECURITY_TEXT_MAX: usize = 1000;
 
 /// The reasons why users, permissions or quotas are not changed.
 #[derive(Debug, Error)]
