@@ -2,7 +2,7 @@
 
 use std::{thread, time::Duration};
 
-use ottla_engine::broker::operator::OperatorCall;
+use ottla_operator::OperatorCall;
 use ottla_protocol::messages::consumer_group_heartbeat::ConsumerGroupHeartbeatRequest;
 use ottla_simulator::{simulate, simulated_time};
 use ottla_storage::SHARDS;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use ottla_engine::{
     AlterError, TopicRequest, UserChange,
-    broker::operator::OperatorCall,
     diagnostics::metrics::Listed,
     rules::{Credential, ITERATIONS_MIN, Mechanism},
     settings::{Brokers, SettingChange, SettingChanges},
 };
 use ottla_kafka::{ListenerSecurity, SaslMechanism};
+use ottla_operator::OperatorCall;
 use ottla_protocol::{
     ErrorCode,
     messages::{

@@ -6,12 +6,15 @@ use base64::{
     Engine,
     engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
 };
-use ottla_engine::broker::operator::{
-    MqttCall, OperatorCall, OperatorError, Paging, RetainedName, SessionName, SessionQuery,
-};
+use ottla_engine::broker::operator::MqttCall;
 use ottla_mqtt_protocol::{Properties, Publish, QoS, Reason, names};
+use ottla_operator::{
+    MqttSession, MqttSubscription, OperatorCall, OperatorError, Page, Paging, RetainedMessage, RetainedName,
+    SessionName, SessionQuery,
+};
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::Clock;
+use serde::Serialize;
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
@@ -57,16 +60,7 @@ impl Server {
                     }
                     OperatorCall::RemoveRetained(name) => self.remove_retained(&name).await,
                     OperatorCall::EndRemovedSessions => self.end_removed_sessions().await.map(|()| json!({})),
-                    OperatorCall::DisconnectUser(_)
-                    | OperatorCall::EndLogins(_)
-                    | OperatorCall::RemoveUser(_)
-                    | OperatorCall::WouldTakeOver(_)
-                    | OperatorCall::MqttRoutes
-                    | OperatorCall::HangingTransactions(_)
-                    | OperatorCall::Conditions
-                    | OperatorCall::TestAlerts => {
-                        Err(OperatorError::Invalid("this call is not for the MQTT server".into()))
-                    }
+                    _ => Err(OperatorError::Invalid("this call is not for the MQTT server".into())),
                 }
             };
             let _ = sender.send(answer.await);
@@ -128,19 +122,17 @@ impl Server {
             bytes += subscription.text.len();
             bytes < PAGE_BYTES
         });
-        let item = |Subscription { text, options, identifier, .. }: &Subscription| {
-            json!({
-                "filter": **text,
-                "qos": options.qos as u8,
-                "no_local": options.no_local,
-                "retain_as_published": options.retain_as_published,
-                "identifier": identifier,
-            })
+        let item = |Subscription { text, options, identifier, .. }: &Subscription| MqttSubscription {
+            filter: text.to_string(),
+            qos: options.qos as u8,
+            no_local: options.no_local,
+            retain_as_published: options.retain_as_published,
+            identifier: *identifier,
         };
         let items = Vec::from_iter(fitting.map(item));
         let next = active.nth(items.len()).map(|it| it.text.to_string());
         let mut answer = page(items, next);
-        answer["session"] = describe(&hub, session, &session.subscriptions);
+        answer["session"] = json!(describe(&hub, session, &session.subscriptions));
         Ok(answer)
     }
 
@@ -265,8 +257,8 @@ fn cursor(Paging { after, .. }: &Paging) -> Result<String, OperatorError> {
     key.and_then(|key| String::from_utf8(key).ok()).ok_or_else(invalid)
 }
 
-fn page(items: Vec<Value>, next: Option<String>) -> Value {
-    json!({ "items": items, "next": next.map(|key| URL_SAFE_NO_PAD.encode(key)) })
+fn page<T: Serialize>(items: Vec<T>, next: Option<String>) -> Value {
+    json!(Page { items, next: next.map(|key| URL_SAFE_NO_PAD.encode(key)) })
 }
 
 /// The search must be in lower case. The key of a shared subscription is never selected.
@@ -279,7 +271,7 @@ fn selects(query: &SessionQuery, key: &str, is_connected: bool) -> bool {
     })
 }
 
-fn describe(hub: &Hub, session: &Session, subscriptions: &[Subscription]) -> Value {
+fn describe(hub: &Hub, session: &Session, subscriptions: &[Subscription]) -> MqttSession {
     let (user, client_id) = session.names();
     let connection = session.link.as_ref().map(|link| &link.connection);
     let left_at = session.left_at.map(|TimestampMs(left_at)| hub.clock.wall().0 - (hub.now().0 - left_at));
@@ -290,32 +282,32 @@ fn describe(hub: &Hub, session: &Session, subscriptions: &[Subscription]) -> Val
     let groups = subscriptions.iter().filter(|it| it.text.starts_with(names::SHARED));
     let shared =
         groups.filter_map(|it| hub.sessions.find(&it.text)).map(|group| backlog(&hub.sessions[group]));
-    json!({
-        "client_id": client_id,
-        "user": user,
-        "connected": connection.is_some(),
-        "since": connection.map(|it| it.opened.0).or(left_at),
-        "address": connection.map(|it| it.peer.to_string()),
-        "version": connection.and_then(|it| it.names.lock().version.clone()),
-        "subscriptions": Subscription::count_active(subscriptions),
-        "backlog": shared.fold(backlog(session), u64::saturating_add),
-        "expires": left_at.map(|left_at| left_at + 1000 * i64::from(session.expiry)),
-    })
+    MqttSession {
+        client_id: client_id.into(),
+        user: user.into(),
+        connected: connection.is_some(),
+        since: connection.map(|it| it.opened.0).or(left_at),
+        address: connection.map(|it| it.peer.to_string()),
+        version: connection.and_then(|it| it.names.lock().version.as_deref().map(Into::into)),
+        subscriptions: Subscription::count_active(subscriptions),
+        backlog: shared.fold(backlog(session), u64::saturating_add),
+        expires: left_at.map(|left_at| left_at + 1000 * i64::from(session.expiry)),
+    }
 }
 
-fn describe_retained(message: &Message) -> Value {
+fn describe_retained(message: &Message) -> RetainedMessage {
     let payload = message.payload();
     let (encoding, shown) = match str::from_utf8(payload) {
         Ok(text) => ("text", text[..text.floor_char_boundary(PAYLOAD_BYTES_MAX)].to_owned()),
         Err(_) => ("base64", STANDARD.encode(&payload[..payload.len().min(PAYLOAD_BYTES_MAX)])),
     };
-    json!({
-        "topic": message.topic,
-        "qos": message.qos as u8,
-        "bytes": payload.len(),
-        "expires": message.expires.map(|time| time.0),
-        "encoding": encoding,
-        "payload": shown,
-        "published": (message.time.0 > 0).then_some(message.time.0),
-    })
+    RetainedMessage {
+        topic: message.topic.to_string(),
+        qos: message.qos as u8,
+        bytes: payload.len(),
+        expires: message.expires.map(|time| time.0),
+        encoding: encoding.into(),
+        payload: shown,
+        published: (message.time.0 > 0).then_some(message.time.0),
+    }
 }

@@ -1,6 +1,7 @@
 //! Ends the sessions of removed users. Otherwise a new user with the same name would get their messages.
 
-use ottla_engine::{broker::operator::OperatorError, forget_mqtt_user, removed_mqtt_users};
+use ottla_engine::{forget_mqtt_user, removed_mqtt_users};
+use ottla_operator::OperatorError;
 use ottla_storage::StateStoreError;
 
 use crate::{

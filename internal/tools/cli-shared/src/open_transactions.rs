@@ -7,7 +7,7 @@ use ottla_client::{
     admin::{AclFilter, OffsetSpec, ProducerDescription, TransactionDescription},
     config::IsolationLevel,
 };
-use serde_json::json;
+use ottla_operator::OperatorCall;
 
 use crate::{failure::Result, lookup::Partition, operator};
 
@@ -100,7 +100,7 @@ async fn ask_for_hanging(admin: &Admin, topics: &BTreeSet<&str>) -> Result<BTree
     for broker in operator::brokers(admin).await? {
         for &topic in topics {
             let found: Vec<(i32, i64)> =
-                operator::call(admin, broker, &json!({ "hanging_transactions": topic })).await?;
+                operator::call(admin, broker, &OperatorCall::HangingTransactions(topic.into())).await?;
             hanging.extend(found.into_iter().map(|(number, offset)| ((topic.into(), number), offset)));
         }
     }

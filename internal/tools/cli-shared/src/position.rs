@@ -11,7 +11,7 @@ use jiff::{Span, SpanRelativeTo, Timestamp, civil::DateTime, tz::TimeZone};
 use ottla_client::{Admin, admin::OffsetSpec};
 pub use ottla_health::gaps::Gaps;
 use ottla_health::gaps::SKIPPED_OFFSETS;
-use serde_json::json;
+use ottla_operator::OperatorCall;
 
 use crate::{
     failure::{Failure, Result},
@@ -151,8 +151,8 @@ pub async fn gaps(
     let topics = Vec::from_iter(BTreeSet::from_iter(long.map(|((topic, _), _)| &**topic)));
     let mut found = HashMap::<Partition, Gaps>::new();
     for topics in topics.chunks(GAP_TOPICS_MAX) {
-        let listed: Option<Vec<ListedGaps>> =
-            operator::call_any(admin, &json!({ "offset_gaps": topics })).await?;
+        let call = OperatorCall::OffsetGaps(topics.iter().map(|&it| it.into()).collect());
+        let listed: Option<Vec<ListedGaps>> = operator::call_any(admin, &call).await?;
         for (topic, number, gaps) in listed.unwrap_or_default() {
             found.insert((topic.into(), number), Gaps::from_iter(gaps));
         }

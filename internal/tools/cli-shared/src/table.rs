@@ -199,7 +199,7 @@ macro_rules! cell_from {
 
 cell_from! {
     Text: &str, String, &String;
-    Integer: i16, i32, i64;
+    Integer: u8, u16, i16, i32, i64;
     Real: f64;
     Flag: bool;
     Table: Table;
@@ -208,6 +208,12 @@ cell_from! {
 impl From<Arc<str>> for Cell {
     fn from(text: Arc<str>) -> Self {
         Self::Text(text.to_string())
+    }
+}
+
+impl From<u64> for Cell {
+    fn from(count: u64) -> Self {
+        i64::try_from(count).ok().into()
     }
 }
 

@@ -1,7 +1,6 @@
 //! `ottla alert`. The brokers send the alerts, and only their configuration has the URLs.
 
-use serde::Deserialize;
-use serde_json::json;
+use ottla_operator::{AlertTest, OperatorCall};
 
 use crate::{
     context::Context,
@@ -18,34 +17,22 @@ pub enum Command {
     Test,
 }
 
-/// The outcome for one URL.
-#[derive(Deserialize)]
-struct Tested {
-    setting: String,
-    error: Option<String>,
-    /// About the other settings of alerts.
-    #[serde(default)]
-    warnings: Vec<String>,
-}
-
 pub async fn run(Command::Test: Command, context: &Context) -> Result {
     let admin = &context.admin().await?;
     let mut table = Table::new(&["broker", "setting"]);
     for broker in operator::brokers(admin).await? {
-        let outcomes = operator::call(admin, broker, &json!("test_alerts")).await.map_err(|mut failure| {
-            failure.message = format!("broker {broker}: {}", failure.message);
-            match failure.exit {
-                Exit::NotFound => {
-                    failure.hint("Add the setting to the broker's configuration, and restart it.")
-                }
-                _ => failure,
+        let answer = operator::call(admin, broker, &OperatorCall::TestAlerts).await;
+        let outcomes = answer.map_err(|failure| match failure.within(&format!("broker {broker}")) {
+            it if it.exit == Exit::NotFound => {
+                it.hint("Add the setting to the broker's configuration, and restart it.")
             }
+            it => it,
         });
-        let Some(outcomes) = context.check::<Vec<Tested>>(outcomes) else { continue };
+        let Some(outcomes) = context.check::<Vec<AlertTest>>(outcomes) else { continue };
         if outcomes.iter().all(|it| it.setting != "alert.url") {
             terminal::note(&format!("warning: broker {broker} has no alert.url, so it sends no messages."));
         }
-        for Tested { setting, error, warnings } in outcomes {
+        for AlertTest { setting, error, warnings } in outcomes {
             warnings.iter().for_each(|it| terminal::note(&format!("warning: broker {broker}: {it}")));
             match error {
                 Some(error) => {

@@ -2,8 +2,12 @@
 
 use jiff::{Timestamp, tz::TimeZone};
 use ottla_client::Admin;
-use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::{Value, json};
+use ottla_operator::{
+    MqttSession, MqttSubscription, OperatorCall, PAGE_ITEMS_MAX, Page, Paging, RetainedMessage, RetainedName,
+    SessionName, SessionQuery,
+};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::{
     context::Context,
@@ -13,8 +17,6 @@ use crate::{
     terminal,
 };
 
-/// The most items that the broker sends at a time.
-const PAGE_ITEMS: usize = 1000;
 const SESSION_COLUMNS: &[&str] = &[
     "client_id",
     "user",
@@ -75,42 +77,6 @@ pub enum Command {
     },
 }
 
-#[derive(Deserialize)]
-struct Page<T> {
-    items: Vec<T>,
-    next: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct Session {
-    client_id: String,
-    user: String,
-    connected: bool,
-    since: Option<i64>,
-    address: Option<String>,
-    version: Option<String>,
-    subscriptions: i64,
-    backlog: i64,
-    expires: Option<i64>,
-}
-
-#[derive(Deserialize)]
-struct Subscription {
-    filter: String,
-    qos: i32,
-}
-
-#[derive(Deserialize)]
-struct Retained {
-    topic: String,
-    qos: i32,
-    bytes: i64,
-    expires: Option<i64>,
-    encoding: String,
-    payload: String,
-    published: Option<i64>,
-}
-
 /// Any broker. In a cluster, it passes the calls to the one that serves MQTT.
 struct Server {
     admin: Admin,
@@ -126,9 +92,8 @@ pub async fn run(command: Command, context: &Context) -> Result {
     match command {
         Command::Sessions { client_id, user, search, connected, disconnected } => {
             let connected = (connected || disconnected).then_some(connected);
-            let query =
-                json!({ "client_id": client_id, "user": user, "search": search, "connected": connected });
-            let sessions = server.list::<Session>("sessions", &query).await?;
+            let query = SessionQuery { user, client_id: client_id.clone(), search, connected };
+            let sessions = server.sessions(query).await?;
             match client_id {
                 Some(client_id) if sessions.is_empty() => Err(no_session(&client_id)),
                 Some(_) => context.print(&server.with_subscriptions(&sessions).await?),
@@ -145,7 +110,7 @@ pub async fn run(command: Command, context: &Context) -> Result {
             context.print_changes(&table, |row| format!("Deleted the retained message of {}.", row[0]))
         }
         Command::Retained { filter, .. } => {
-            let messages = server.list::<Retained>("retained", &json!(filter)).await?;
+            let messages = server.retained(&filter).await?;
             let rows = messages.into_iter().map(|it| {
                 let expires = server.time(it.expires);
                 row![it.topic, it.qos, it.bytes, expires, it.encoding, it.payload, server.time(it.published)]
@@ -154,14 +119,17 @@ pub async fn run(command: Command, context: &Context) -> Result {
         }
         Command::Kick { client_id, user, delete, consent } => {
             let session = server.only_session(&client_id, user).await?;
-            let (call, done) =
-                if delete { ("delete_session", "Deleted the session of") } else { ("kick", "Disconnected") };
+            let name = name_of(&session);
+            let (call, done) = match delete {
+                true => (OperatorCall::DeleteSession(name), "Deleted the session of"),
+                false => (OperatorCall::Kick(name), "Disconnected"),
+            };
             if delete {
                 let name = terminal::escaped(&client_id);
                 let backlog = session.backlog;
                 consent.ask(&format!("Delete the session of {name}, with a backlog of {backlog}?"))?;
             }
-            operator::call::<Value>(&server.admin, broker, &json!({ call: session.name() })).await?;
+            operator::call::<Value>(&server.admin, broker, &call).await?;
             let table = Table::of(&["client_id", "user"], [row![session.client_id, session.user]]);
             context.print_changes(&table, |row| format!("{done} {}.", row[0]))
         }
@@ -170,11 +138,11 @@ pub async fn run(command: Command, context: &Context) -> Result {
 
 impl Server {
     /// Reads all pages of a list.
-    async fn list<T: DeserializeOwned>(&self, call: &str, subject: &Value) -> Result<Vec<T>> {
+    async fn list<T: DeserializeOwned>(&self, call: impl Fn(Paging) -> OperatorCall) -> Result<Vec<T>> {
         let mut items = Vec::new();
         let mut after = None;
         loop {
-            let call = json!({ call: [subject, { "after": after, "limit": PAGE_ITEMS }] });
+            let call = call(Paging { after, limit: PAGE_ITEMS_MAX });
             let page: Page<T> = operator::call(&self.admin, self.broker, &call).await?;
             items.extend(page.items);
             after = page.next;
@@ -184,21 +152,30 @@ impl Server {
         }
     }
 
+    async fn sessions(&self, query: SessionQuery) -> Result<Vec<MqttSession>> {
+        self.list(|page| OperatorCall::Sessions(query.clone(), page)).await
+    }
+
+    async fn retained(&self, filter: &str) -> Result<Vec<RetainedMessage>> {
+        self.list(|page| OperatorCall::Retained(filter.into(), page)).await
+    }
+
     async fn delete_retained(&self, topic: &str, consent: terminal::Consent) -> Result {
         if topic.contains(['+', '#']) {
             return Err(Failure::usage("--delete needs one topic, without + or #"));
         }
         let missing = || Failure::new(Exit::NotFound, format!("the topic {topic} has no retained message"));
-        let message = self.list::<Retained>("retained", &json!(topic)).await?.pop().ok_or_else(missing)?;
+        let message = self.retained(topic).await?.pop().ok_or_else(missing)?;
         let time = message.published.and_then(local_time).unwrap_or_else(|| "an unknown time".into());
         consent.ask(&format!("Delete the retained message of {}, from {time}?", terminal::escaped(topic)))?;
-        let call = json!({ "remove_retained": { "topic": topic, "published": message.published } });
+        let call =
+            OperatorCall::RemoveRetained(RetainedName { topic: topic.into(), published: message.published });
         operator::call::<Value>(&self.admin, self.broker, &call).await.map(drop)
     }
 
-    async fn only_session(&self, client_id: &str, user: Option<String>) -> Result<Session> {
-        let mut found =
-            self.list::<Session>("sessions", &json!({ "client_id": client_id, "user": user })).await?;
+    async fn only_session(&self, client_id: &str, user: Option<String>) -> Result<MqttSession> {
+        let query = SessionQuery { client_id: Some(client_id.into()), user, ..SessionQuery::default() };
+        let mut found = self.sessions(query).await?;
         if found.len() > 1 {
             let users = Vec::from_iter(found.iter().take(10).map(|session| &*session.user)).join(", ");
             return Err(Failure::usage(format!("several users have this client id: {users}"))
@@ -207,10 +184,11 @@ impl Server {
         found.pop().ok_or_else(|| no_session(client_id))
     }
 
-    async fn with_subscriptions(&self, sessions: &[Session]) -> Result<Table> {
+    async fn with_subscriptions(&self, sessions: &[MqttSession]) -> Result<Table> {
         let mut table = Table::new(SESSION_COLUMNS);
         for session in sessions {
-            let subscriptions = self.list::<Subscription>("session", &session.name()).await?;
+            let subscriptions: Vec<MqttSubscription> =
+                self.list(|page| OperatorCall::Session(name_of(session), page)).await?;
             let filters =
                 Table::of(&["filter", "qos"], subscriptions.into_iter().map(|it| row![it.filter, it.qos]));
             table.push([self.row(session), row![filters]].concat());
@@ -218,7 +196,7 @@ impl Server {
         Ok(table)
     }
 
-    fn row(&self, it: &Session) -> Vec<Cell> {
+    fn row(&self, it: &MqttSession) -> Vec<Cell> {
         let since = self.time(it.since);
         let expires = self.time(it.expires);
         let address = it.address.as_ref();
@@ -245,10 +223,8 @@ impl Server {
     }
 }
 
-impl Session {
-    fn name(&self) -> Value {
-        json!({ "user": self.user, "client_id": self.client_id })
-    }
+fn name_of(session: &MqttSession) -> SessionName {
+    SessionName { user: session.user.clone(), client_id: session.client_id.clone() }
 }
 
 fn local_time(millis: i64) -> Option<String> {

@@ -15,8 +15,9 @@ use ottla_client::{
     },
     config::Sasl,
 };
+use ottla_operator::{Disconnected, EndedLogins, OperatorCall};
 use ottla_security::{CLUSTER, Flaw, check_user_name};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::{
     acl::{super_users, values_of_brokers},
@@ -129,18 +130,6 @@ pub enum Outcome {
     Listed(Vec<(String, Vec<String>)>),
 }
 
-/// A broker's answer to `disconnect_user`.
-#[derive(serde::Deserialize)]
-struct Closed {
-    connections: usize,
-}
-
-/// A broker's answer to `end_logins`.
-#[derive(serde::Deserialize)]
-struct Ended {
-    older_broker: Option<i32>,
-}
-
 impl Outcome {
     /// The text to print.
     pub fn render(self, format: Format) -> String {
@@ -236,7 +225,7 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result {
                 return Err(unknown());
             }
             consent.ask(&format!("Remove {name} with its permissions and MQTT sessions?"))?;
-            if operator::call_any::<Value>(admin, &json!({ "remove_user": name })).await?.is_none() {
+            if operator::call_any::<Value>(admin, &OperatorCall::RemoveUser(name.clone())).await?.is_none() {
                 for mechanism in user.ok_or_else(unknown)?.credentials.iter().filter_map(|it| it.mechanism) {
                     apply(admin, UserChange::delete_password(&name, mechanism)).await?;
                 }
@@ -262,25 +251,25 @@ async fn has_allows(name: &str, admin: &Admin) -> bool {
 pub(crate) async fn check_new_user(admin: &Admin, name: &str) -> Result<bool> {
     check_user_name(name).map_err(Failure::usage)?;
     Ok(has_allows(name, admin).await
-        && operator::call_any(admin, &json!({ "would_take_over": name })).await? == Some(true))
+        && operator::call_any(admin, &OperatorCall::WouldTakeOver(name.into())).await? == Some(true))
 }
 
 /// Returns the number of closed connections, or `None` after it has reported the failure of a broker.
 async fn disconnect(name: &str, admin: &Admin, context: &Context) -> Result<Option<usize>> {
-    let call = json!({ "disconnect_user": name });
+    let call = OperatorCall::DisconnectUser(name.into());
     let mut count = 0;
     for broker in operator::brokers(admin).await? {
-        let answer = context.check(operator::call::<Closed>(admin, broker, &call).await);
+        let answer = context.check(operator::call::<Disconnected>(admin, broker, &call).await);
         count += answer.map_or(0, |answer| answer.connections);
     }
     // This also reaches a broker that is out of touch, and so was not asked.
-    context.check(operator::call_any::<Ended>(admin, &json!({ "end_logins": name })).await);
+    context.check(operator::call_any::<EndedLogins>(admin, &OperatorCall::EndLogins(name.into())).await);
     Ok((context.exit() == Exit::Success).then_some(count))
 }
 
 /// Closes the connections of a user who has just got a new password.
 pub(crate) async fn end_old_logins(admin: &Admin, name: &str) -> Result {
-    let ended = operator::call_any::<Ended>(admin, &json!({ "end_logins": name })).await;
+    let ended = operator::call_any::<EndedLogins>(admin, &OperatorCall::EndLogins(name.into())).await;
     // A repeated command would find the password unchanged, and close nothing.
     let within = |failure: Failure| {
         failure
@@ -288,8 +277,8 @@ pub(crate) async fn end_old_logins(admin: &Admin, name: &str) -> Result {
             .hint("`ottla user disconnect` closes the connections.")
     };
     match ended.map_err(within)? {
-        Some(Ended { older_broker: None }) => {}
-        Some(Ended { older_broker: Some(broker) }) => {
+        Some(EndedLogins { older_broker: None }) => {}
+        Some(EndedLogins { older_broker: Some(broker) }) => {
             let failure =
                 Failure::other(format!("broker {broker} is older, and keeps the user's connections"));
             return Err(within(failure));

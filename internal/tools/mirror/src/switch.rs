@@ -13,7 +13,6 @@ use ottla_cli_shared::{
     table::{Table, row},
     terminal,
 };
-use serde_json::Value;
 use tokio::time::sleep;
 
 use crate::{
@@ -275,8 +274,8 @@ async fn have_no_http_workers(mirror: &Mirror, queues: &[String]) -> Result {
     let admin = mirror.source.admin();
     let mut brokers = operator::brokers(&admin).await?;
     for queue in queues {
-        match operator::describe_queue::<Value>(&admin, &mut brokers, queue).await {
-            Ok(Some(it)) if it["has_http_workers"] == true => {
+        match operator::describe_queue(&admin, &mut brokers, queue).await {
+            Ok(Some(it)) if it.has_http_workers => {
                 return Err(not_yet(format!(
                     "group {queue} has recently had HTTP workers in the source; stop them"
                 )));

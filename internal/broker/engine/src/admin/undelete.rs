@@ -1,57 +1,20 @@
-//! The calls of `ottla storage undelete`. They change groups that have members, which no request of Kafka can do.
+//! Answers the calls of `ottla storage undelete`. They change groups that have members, which no request of Kafka can do.
 //! `docs/internals/mirror.md` explains the command.
 
 use std::{fmt::Display, sync::Arc};
 
 use ottla_coordinator::classic::Refusal;
+use ottla_operator::{OperatorError, UndeleteCall};
 use ottla_records::{LeaderEpoch, Offset, TopicId};
 use ottla_storage::{OffsetRow, ShareKey};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::{
     Broker, Topic,
-    broker::operator::OperatorError,
     groups::{GroupError, Groups},
     metadata::internal_topics::RESEND_GROUP_PREFIX,
     topics::losses,
 };
-
-/// A call. Its JSON is a part of the protocol between the command line and the broker. Each call can be repeated.
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum UndeleteCall {
-    /// Lists the ids of the deleted topics of this name, each with whether it is restored. The latest comes first.
-    Deletions(String),
-    /// Moves a consumer group back to the first records of a topic. The answer tells whether its members had to join again.
-    /// It is null for a group of the broker, which stays where it is.
-    RestartGroup { group: String, topic: [u8; 16] },
-    /// Lets a consumer group begin at the first record of these partitions, unless it has a valid offset there.
-    BeginGroup { group: String, topic: [u8; 16], partitions: Vec<i32> },
-    /// The same for a share group. It creates a missing one.
-    BeginQueue { group: String, topic: [u8; 16], partitions: Vec<i32> },
-    /// Lists the next ranges of offsets that a share group has finished.
-    FinishedJobs { group: String, topic: [u8; 16], partition: i32, from: i64 },
-    /// Finishes ranges of offsets. The answer tells whether the queue had space for all.
-    FinishJobs { group: String, topic: [u8; 16], partition: i32, ranges: Vec<(i64, i64)> },
-    /// Notes that a deleted topic is restored as another. `ends` is the sum of its end offsets at the restore point. The answer is
-    /// the number of later offsets.
-    Complete { topic: [u8; 16], ends: u64, restored: [u8; 16] },
-}
-
-impl UndeleteCall {
-    /// The change that it requests, and its object. `None` if it only reads.
-    pub fn change(&self) -> Option<(&'static str, String)> {
-        match self {
-            Self::RestartGroup { group, .. }
-            | Self::BeginGroup { group, .. }
-            | Self::BeginQueue { group, .. } => Some(("prepared a group for an undelete", group.clone())),
-            Self::FinishJobs { group, .. } => Some(("finished restored jobs", group.clone())),
-            Self::Complete { topic, .. } => Some(("completed an undelete", TopicId(*topic).to_string())),
-            Self::Deletions(_) | Self::FinishedJobs { .. } => None,
-        }
-    }
-}
 
 /// The caller must check that the user may alter the cluster.
 pub async fn answer(broker: &Broker, groups: &Groups, call: UndeleteCall) -> Result<Value, OperatorError> {

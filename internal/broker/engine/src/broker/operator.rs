@@ -1,4 +1,4 @@
-//! The calls of an operator that Kafka's protocol has no request for. HTTP and the command line make the same calls.
+//! Answers [an operator's calls](ottla_operator) about users, MQTT and the broker itself, and the calls of other brokers.
 //!
 //! The MQTT server answers most of them, on its own thread. In a cluster, a broker passes those to the one that runs the server.
 
@@ -8,18 +8,16 @@ use std::{
 };
 
 use bytes::Bytes;
-use ottla_security::{CLUSTER, Operation, ResourceKind};
+use ottla_operator::{AlertTest, Disconnected, EndedLogins, OperatorCall, OperatorError, PAGE_ITEMS_MAX};
 use ottla_storage::{PeerCall, PeerService};
-use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use thiserror::Error;
 use tokio::{
     sync::{mpsc, oneshot},
     time::timeout,
 };
 
 use crate::{
-    Controller, Env, MQTT_STATE_TOPIC, Security, SecurityError,
+    Controller, Env, Security, SecurityError,
     conditions::ConditionChecks,
     consumers::{
         reader_holds::HOLD_CALL,
@@ -32,106 +30,9 @@ use crate::{
     transactions::JOIN_CALL,
 };
 
-/// The most items in the answer to a call.
-pub const PAGE_ITEMS_MAX: usize = 1000;
 /// How long the MQTT server may take for an answer.
 const ANSWER_TIME: Duration = Duration::from_secs(10);
 const NOT_RUNNING: &str = "the MQTT server is starting or stopping; try again";
-
-/// A call. Its JSON is a part of the protocol between the command line and the broker.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum OperatorCall {
-    /// Ends the connections of a user to the broker that gets the call, and counts them. It then fails if that broker has
-    /// recently dropped another one, which may still have such connections.
-    DisconnectUser(String),
-    /// Ends the connections of a user to all brokers. A broker that is out of touch does so when it
-    /// returns. The field `older_broker` of the answer names a broker that needs [`DisconnectUser`](Self::DisconnectUser) instead.
-    EndLogins(String),
-    /// Removes a user with its passwords, Allows, connections and MQTT sessions.
-    RemoveUser(String),
-    /// Tells whether a first password for this name would take over the Allows of a token or a certificate.
-    WouldTakeOver(String),
-    /// Ends the MQTT sessions of the [removed users](crate::removed_mqtt_users).
-    EndRemovedSessions,
-    /// Lists MQTT sessions.
-    Sessions(SessionQuery, Paging),
-    /// Describes an MQTT session, with a page of its subscriptions.
-    Session(SessionName, Paging),
-    /// Ends the connection of an MQTT session.
-    Kick(SessionName),
-    /// Ends an MQTT session, and its connection.
-    DeleteSession(SessionName),
-    /// Lists the retained messages that match a filter. `#` also matches the topics that begin with `$`.
-    Retained(String, Paging),
-    /// Removes a retained message, by publishing an empty one.
-    RemoveRetained(RetainedName),
-    /// Describes the MQTT routes of the broker that gets the call, whether or not it is the active one.
-    MqttRoutes,
-    /// Lists the [conditions](crate::conditions) of the broker that gets the call.
-    Conditions,
-    /// Lists the partition and the first offset of each hanging transaction of a topic, where the broker that gets the call leads.
-    HangingTransactions(String),
-    /// Makes the broker that gets the call send an alert, and call its heartbeat's URL.
-    TestAlerts,
-}
-
-/// Selects MQTT sessions. The default selects all.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-#[serde(default)]
-pub struct SessionQuery {
-    /// The exact user.
-    pub user: Option<String>,
-    /// The exact client id.
-    pub client_id: Option<String>,
-    /// A part of the client id or the user, in any case.
-    pub search: Option<String>,
-    /// Whether the client is connected.
-    pub connected: Option<bool>,
-}
-
-/// The name of an MQTT session. Each user has its own client ids.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct SessionName {
-    pub user: String,
-    pub client_id: String,
-}
-
-/// Selects a retained message.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub struct RetainedName {
-    pub topic: String,
-    /// The field `published` of the message that the caller has seen. The call then refuses to remove another one.
-    pub published: Option<i64>,
-}
-
-/// Selects a page of a list.
-#[derive(Clone, Debug, Deserialize, Serialize)]
-pub struct Paging {
-    /// The field `next` of the page before.
-    pub after: Option<String>,
-    /// The most items.
-    pub limit: usize,
-}
-
-/// The reasons why a call fails.
-#[derive(Clone, Debug, Deserialize, Error, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum OperatorError {
-    /// The call is wrong, or the broker does not know it.
-    #[error("{0}")]
-    Invalid(String),
-    /// The broker knows the call, but a rule forbids the change. The caller must not make it in another way.
-    #[error("{0}")]
-    Refused(String),
-    /// The user or the session does not exist, or MQTT is off.
-    #[error("{0}")]
-    NotFound(String),
-    /// The same call can succeed later.
-    #[error("{0}")]
-    Unavailable(String),
-}
 
 impl From<ScheduleError> for OperatorError {
     fn from(error: ScheduleError) -> Self {
@@ -146,60 +47,6 @@ impl From<ScheduleError> for OperatorError {
 /// A call for the MQTT server, and the sender for its answer.
 pub type MqttCall = (OperatorCall, oneshot::Sender<Result<Value, OperatorError>>);
 
-impl OperatorCall {
-    /// The permission that it needs.
-    pub fn permission(&self) -> (Operation, ResourceKind, &str) {
-        let on_cluster = |operation| (operation, ResourceKind::Cluster, CLUSTER);
-        match self {
-            Self::Sessions(..) | Self::Session(..) | Self::Conditions => on_cluster(Operation::Describe),
-            Self::DisconnectUser(_)
-            | Self::EndLogins(_)
-            | Self::RemoveUser(_)
-            | Self::WouldTakeOver(_)
-            | Self::EndRemovedSessions
-            | Self::Kick(_)
-            | Self::DeleteSession(_)
-            | Self::RemoveRetained(_)
-            | Self::TestAlerts => on_cluster(Operation::Alter),
-            Self::HangingTransactions(topic) => (Operation::Read, ResourceKind::Topic, topic),
-            Self::MqttRoutes => on_cluster(Operation::DescribeConfigs),
-            Self::Retained(..) => (Operation::Read, ResourceKind::Topic, MQTT_STATE_TOPIC),
-        }
-    }
-
-    /// The change that it requests, and its object. `None` if it only reads.
-    pub fn change(&self) -> Option<(&'static str, Vec<String>)> {
-        let parts = |name: &SessionName| vec![name.user.clone(), name.client_id.clone()];
-        match self {
-            Self::DisconnectUser(user) => Some(("disconnected a user", vec![user.clone()])),
-            Self::EndLogins(user) => Some(("ended the logins of a user", vec![user.clone()])),
-            Self::RemoveUser(user) => Some(("removed a user", vec![user.clone()])),
-            Self::EndRemovedSessions => Some(("deleted the MQTT sessions of removed users", Vec::new())),
-            Self::Kick(name) => Some(("disconnected an MQTT client", parts(name))),
-            Self::DeleteSession(name) => Some(("deleted an MQTT session", parts(name))),
-            Self::RemoveRetained(name) => Some(("removed a retained message", vec![name.topic.clone()])),
-            Self::TestAlerts => Some(("tested the alerts", Vec::new())),
-            Self::Sessions(..)
-            | Self::Session(..)
-            | Self::Retained(..)
-            | Self::WouldTakeOver(_)
-            | Self::MqttRoutes
-            | Self::HangingTransactions(_)
-            | Self::Conditions => None,
-        }
-    }
-
-    /// Its line in the audit log, and its object. `None` if it only reads, or was refused.
-    pub fn audit_line(&self, outcome: &Result<Value, OperatorError>) -> Option<(String, Vec<String>)> {
-        let (change, name) = self.change()?;
-        match outcome {
-            Ok(_) => Some((change.into(), name)),
-            Err(OperatorError::Unavailable(_)) => Some((format!("may have {change}"), name)),
-            Err(OperatorError::Invalid(_) | OperatorError::Refused(_) | OperatorError::NotFound(_)) => None,
-        }
-    }
-}
-
 /// Answers the calls.
 pub struct Operator {
     env: Arc<Env>,
@@ -211,11 +58,11 @@ pub struct Operator {
     /// The MQTT routes of this broker, in words.
     mqtt_routes: OnceLock<String>,
     /// Reaches the sender of alerts, if there is one.
-    alert_tests: OnceLock<mpsc::Sender<oneshot::Sender<Value>>>,
+    alert_tests: OnceLock<mpsc::Sender<oneshot::Sender<Vec<AlertTest>>>>,
 }
 
 /// Makes the caller the part that answers [`OperatorCall::TestAlerts`]. Only the first caller gets any calls.
-pub fn receive_alert_tests(operator: &Operator) -> mpsc::Receiver<oneshot::Sender<Value>> {
+pub fn receive_alert_tests(operator: &Operator) -> mpsc::Receiver<oneshot::Sender<Vec<AlertTest>>> {
     let (sender, tests) = mpsc::channel(1);
     let _ = operator.alert_tests.set(sender);
     tests
@@ -327,34 +174,21 @@ impl Operator {
         caller: Option<Arc<Connection>>,
         call: OperatorCall,
     ) -> Result<Value, OperatorError> {
-        if let OperatorCall::DisconnectUser(user) = call {
-            return self.disconnect_user(user, caller.as_ref());
+        match call {
+            OperatorCall::DisconnectUser(user) => self.disconnect_user(user, caller.as_ref()),
+            OperatorCall::EndLogins(user) => self.end_logins(user, caller).await,
+            OperatorCall::RemoveUser(user) => self.remove_user(user).await,
+            OperatorCall::WouldTakeOver(user) => Ok(json!(self.security.would_take_over(&user))),
+            OperatorCall::HangingTransactions(topic) => {
+                let found = self.condition_checks.transactions.hanging_in(&topic).await;
+                found.map(|it| json!(it)).map_err(|error| OperatorError::Unavailable(error.to_string()))
+            }
+            OperatorCall::TestAlerts => self.test_alerts().await,
+            OperatorCall::MqttRoutes => {
+                self.mqtt_routes.get().map(|routes| json!(routes)).ok_or_else(mqtt_is_off)
+            }
+            call => self.ask_mqtt(call).await,
         }
-        if let OperatorCall::EndLogins(user) = call {
-            return self.end_logins(user, caller).await;
-        }
-        if let OperatorCall::RemoveUser(user) = call {
-            return self.remove_user(user).await;
-        }
-        if let OperatorCall::WouldTakeOver(user) = &call {
-            return Ok(json!(self.security.would_take_over(user)));
-        }
-        if let OperatorCall::Conditions = call {
-            // The user is unknown here, so the answer has no names.
-            self.condition_checks.measure().await;
-            return Ok(json!(self.condition_checks.health(&|_, _| false)));
-        }
-        if let OperatorCall::HangingTransactions(topic) = &call {
-            let found = self.condition_checks.transactions.hanging_in(topic).await;
-            return found.map(|it| json!(it)).map_err(|error| OperatorError::Unavailable(error.to_string()));
-        }
-        if let OperatorCall::TestAlerts = call {
-            return self.test_alerts().await;
-        }
-        if let OperatorCall::MqttRoutes = call {
-            return self.mqtt_routes.get().map(|routes| json!(routes)).ok_or_else(mqtt_is_off);
-        }
-        self.ask_mqtt(call).await
     }
 
     fn disconnect_user(
@@ -365,7 +199,7 @@ impl Operator {
         let connections = self.security.revoke(&[user], caller);
         // Only the broker that has fenced another one knows that it did not stop in order.
         match self.env.conditions.cases(ottla_health::catalogue::BROKER_LOST.code).first() {
-            None => Ok(json!({ "connections": connections })),
+            None => Ok(json!(Disconnected { connections })),
             Some(lost) => Err(OperatorError::Unavailable(format!(
                 "{} does not answer, and closes the user's connections only when it is back",
                 lost.subject
@@ -387,7 +221,7 @@ impl Operator {
         if let Some(node) = self.env.ownership.broker_that_lacks(CATCH_UP).await {
             return Err(incomplete(format!("broker {node} does not answer")));
         }
-        Ok(json!({ "older_broker": self.env.ownership.broker_that_lacks(ENDS_LOGINS).await }))
+        Ok(json!(EndedLogins { older_broker: self.env.ownership.broker_that_lacks(ENDS_LOGINS).await }))
     }
 
     async fn remove_user(&self, user: String) -> Result<Value, OperatorError> {
@@ -432,7 +266,7 @@ impl Operator {
         let is_busy =
             || OperatorError::Unavailable("other tests are running, or the broker is stopping".into());
         tests.try_send(sender).map_err(|_| is_busy())?;
-        answer.await.map_err(|_| is_busy())
+        Ok(json!(answer.await.map_err(|_| is_busy())?))
     }
 
     async fn ask_own_mqtt(&self, call: OperatorCall) -> Result<Value, OperatorError> {

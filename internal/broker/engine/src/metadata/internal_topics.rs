@@ -9,10 +9,9 @@
 
 pub use ottla_health::queues::RESEND_GROUP_PREFIX;
 pub(crate) use ottla_health::queues::marked_queue;
+pub use ottla_operator::MQTT_STATE_TOPIC;
 use ottla_records::{LogId, TopicId};
 
-/// The topic with the sessions and retained messages of MQTT.
-pub const MQTT_STATE_TOPIC: &str = "__mqtt_state";
 /// The topic with the refused messages of MQTT 3. It is an ordinary topic, so that operators can configure and delete it.
 pub const MQTT_REFUSED_TOPIC: &str = "__mqtt_refused";
 

@@ -31,7 +31,7 @@ mod stop;
 use std::rc::Rc;
 
 use ottla_engine::broker::operator::receive_alert_tests;
-use serde_json::{Value, json};
+use ottla_operator::AlertTest;
 use tokio::{
     sync::{mpsc, oneshot},
     task::spawn_local,
@@ -60,10 +60,14 @@ pub(crate) fn start(monitor: &Rc<Monitor>) {
     }
 }
 
-async fn answer_tests(alerts: Rc<Alerts>, mut tests: mpsc::Receiver<oneshot::Sender<Value>>) {
+async fn answer_tests(alerts: Rc<Alerts>, mut tests: mpsc::Receiver<oneshot::Sender<Vec<AlertTest>>>) {
     let config = &alerts.config;
     let warnings = alerts.config.warnings();
-    let outcome = |setting: &str, result: Result<(), Refusal>| json!({ "setting": setting, "error": result.err().map(|it| it.why) });
+    let outcome = |setting: &str, result: Result<(), Refusal>| AlertTest {
+        setting: setting.into(),
+        error: result.err().map(|it| it.why),
+        warnings: Vec::new(),
+    };
     while let Some(answer) = tests.recv().await {
         let (alert, heartbeat) = tokio::join!(
             async { Some(outcome(URL, rounds::post(config.receiver.as_ref()?, config, &[]).await)) },
@@ -71,9 +75,9 @@ async fn answer_tests(alerts: Rc<Alerts>, mut tests: mpsc::Receiver<oneshot::Sen
         );
         let mut outcomes = Vec::from_iter(alert.into_iter().chain(heartbeat));
         // Each outcome stands for one URL, so the first one carries the warnings.
-        if let Some(first) = outcomes.first_mut().filter(|_| !warnings.is_empty()) {
-            first["warnings"] = json!(warnings);
+        if let Some(first) = outcomes.first_mut() {
+            first.warnings.clone_from(&warnings);
         }
-        let _ = answer.send(outcomes.into());
+        let _ = answer.send(outcomes);
     }
 }

@@ -6,15 +6,14 @@ use std::{collections::BTreeSet, slice};
 use hyper::StatusCode;
 use ottla_engine::{
     Broker, WriteError,
-    admin::queues::{LetterPlan, plan_letters, prepare_letters},
-    queues::delivery::{
-        LetterBound, LetterChoice, LetterPlace, LetterTopic, OpenLetters, ResendError, letter_json,
-    },
+    admin::queues::{plan_letters, prepare_letters},
+    queues::delivery::{LetterTopic, ResendError},
     rules::{Operation, ResourceKind},
 };
 use ottla_monitor::PEER_TIMEOUT;
+use ottla_operator::{Bound, Letter, LetterChoice, LetterPlace, LetterPlan, OpenLetters};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::Instant;
 
 use super::{complete, waiting};
@@ -33,7 +32,7 @@ const SKIPPED: &str = "letters that are closed without a retry, because their jo
 #[derive(Deserialize, Serialize)]
 struct ListPart(
     usize,
-    Vec<Value>,
+    Vec<Letter>,
     bool,
     /// Release 0.6 sends none, and takes none. Its requests have no parameter `from`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -74,8 +73,7 @@ pub(crate) async fn list(mut request: Request) -> Answer {
     let deadline = Instant::now() + PEER_TIMEOUT / 5;
     let (mut open, _) = broker.delivery().count_letters(&group.as_str().into(), &topic, deadline).await;
     let listed = broker.delivery().list_letters(group, &topic, from, LISTED_MAX).await;
-    let (letters, next) = listed.map_err(|error| to_error(broker, error))?;
-    let mut items = Vec::from_iter(letters.iter().map(letter_json));
+    let (mut items, next) = listed.map_err(|error| to_error(broker, error))?;
     if request.is_part() {
         return Reply::of(&ListPart(
             covered,
@@ -86,6 +84,7 @@ pub(crate) async fn list(mut request: Request) -> Answer {
     }
     let others = asking.await;
     let mut has_more = next.is_some();
+    let place_of = |it: &Letter| (it.partition, it.offset);
     let mut stops = Vec::from_iter(next);
     for (_, ListPart(partitions, first, may_have_more, paging)) in others.parts {
         covered = covered.saturating_add(partitions);
@@ -101,7 +100,7 @@ pub(crate) async fn list(mut request: Request) -> Answer {
     let next = stops.into_iter().chain(items.get(LISTED_MAX).map(place_of)).min();
     items.retain(|it| next.is_none_or(|next| place_of(it) < next));
     answer["total"] = open.total().into();
-    answer["items"] = items.into();
+    answer["items"] = json!(items);
     answer["more"] = (has_more || next.is_some()).into();
     answer["next"] = next.map(|(partition, offset)| format!("{partition}:{offset}")).into();
     answer["other_partitions"] = topic.partitions.len().saturating_sub(covered).into();
@@ -112,10 +111,6 @@ fn parse_place(text: &str) -> Result<LetterPlace, Error> {
     let place =
         text.split_once(':').and_then(|(partition, offset)| partition.parse().ok().zip(offset.parse().ok()));
     place.ok_or_else(|| Error::invalid("the parameter from must be PARTITION:OFFSET, such as 0:17"))
-}
-
-fn place_of(letter: &Value) -> LetterPlace {
-    (letter["partition"].as_u64().unwrap_or(0) as usize, letter["offset"].as_i64().unwrap_or(0))
 }
 
 pub(crate) fn resend(request: Request) -> impl Future<Output = Answer> {
@@ -284,7 +279,7 @@ struct Chosen {
     letters: Option<Vec<Place>>,
     all: bool,
     dry_run: bool,
-    bounds: Option<Vec<LetterBound>>,
+    bounds: Option<Vec<Bound>>,
     other_groups: BTreeSet<Option<String>>,
 }
 

@@ -3,13 +3,13 @@
 use hyper::StatusCode;
 use ottla_engine::{
     AddPartitionsError, AlterError, CreateError, DeleteError, SecurityError, TrimError, TrimFailure,
-    broker::operator::OperatorError,
     coordinator::{classic::Refusal, transaction},
     groups::GroupError,
     queues::workers::WorkError,
     transactions::TransactionError,
 };
 use ottla_monitor::Unavailable;
+use ottla_operator::OperatorError;
 use ottla_storage::{AppendError, ReadError, StateStoreError};
 use tokio::task::JoinError;
 

@@ -1,6 +1,7 @@
 //! The sessions and retained messages of MQTT, and the connections of a user. The engine answers these calls.
 
-use ottla_engine::broker::operator::{OperatorCall, Paging, SessionName, SessionQuery};
+use ottla_operator::{Disconnected, OperatorCall, Paging, SessionName, SessionQuery};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::complete;
@@ -53,7 +54,7 @@ pub(crate) async fn disconnect_user(request: Request) -> Answer {
 async fn disconnect_everywhere(request: Request) -> Answer {
     let call = OperatorCall::DisconnectUser(request.names[0].clone());
     check_permission(&request, &call)?;
-    let asking = forward::parts::<Value>(&request);
+    let asking = forward::parts::<Disconnected>(&request);
     let own = run_and_audit(&request, call).await;
     let others = asking.await;
     if !request.is_part() {
@@ -66,10 +67,9 @@ async fn disconnect_everywhere(request: Request) -> Answer {
             request.names[0]
         )));
     }
-    let own = own?;
-    let closed =
-        others.parts.iter().map(|(_, it)| it).chain([&own]).filter_map(|it| it["connections"].as_u64());
-    Ok(Reply::json(&json!({ "connections": closed.fold(0, u64::saturating_add) })))
+    let own = Disconnected::deserialize(own?).map_or(0, |it| it.connections);
+    let connections = others.parts.iter().map(|(_, it)| it.connections).fold(own, usize::saturating_add);
+    Ok(Reply::json(&json!(Disconnected { connections })))
 }
 
 async fn change_session(request: Request, change: fn(SessionName) -> OperatorCall) -> Answer {
@@ -82,8 +82,7 @@ pub(super) async fn operate(request: &Request, call: OperatorCall) -> Answer {
 }
 
 fn check_permission(request: &Request, call: &OperatorCall) -> Result<(), Error> {
-    let (operation, kind, name) = call.permission();
-    request.check(operation, kind, name)
+    call.permission().map_or(Ok(()), |(operation, kind, name)| request.check(operation, kind, name))
 }
 
 pub(super) async fn run_and_audit(request: &Request, call: OperatorCall) -> Result<Value, Error> {

@@ -5,18 +5,16 @@ use std::collections::BTreeMap;
 use hyper::StatusCode;
 use ottla_engine::{
     Broker,
-    admin::queues::{self, JobBound, PurgePlan, Purged, QueueAdminError},
+    admin::queues::{self, QueueAdminError},
     groups::GroupDescription,
     lag::{GroupLag, Total, UNKNOWN_STATE},
-    queues::{
-        Progress,
-        delivery::{OpenLetters, count_open_letters},
-    },
+    queues::{Progress, delivery::count_open_letters},
     rules::{Operation, ResourceKind},
     settings::{DELIVERY_PAUSED, SettingChange, SettingChanges},
 };
 use ottla_health::queues::QueueObservation;
 use ottla_monitor::{Missing, PEER_TIMEOUT, other_nodes};
+use ottla_operator::{Bound, OpenLetters, PurgePlan, Purged};
 use ottla_storage::GroupKind;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -51,7 +49,7 @@ struct Deletion {
 #[serde(default, deny_unknown_fields)]
 struct Purge {
     dry_run: bool,
-    bounds: Option<Vec<JobBound>>,
+    bounds: Option<Vec<Bound>>,
 }
 
 pub(crate) async fn list(request: Request) -> Answer {
@@ -143,26 +141,15 @@ pub(crate) async fn purge(request: Request) -> Answer {
         if dry_run {
             return plan_purge(&request).await;
         }
-        let outcome = queues::purge(
-            request.broker(),
-            request.requester(),
-            queue,
-            bounds.as_deref(),
-            &checker(&request),
-        )
-        .await;
-        match &outcome {
-            Ok(purged) if purged.purged_partitions > 0 => request.audit("purged a queue", queue),
-            Err(QueueAdminError::Unavailable(_)) => request.audit("may have purged a queue", queue),
-            _ => {}
-        }
-        let mut purged = outcome?;
+        let (broker, check) = (request.broker(), checker(&request));
+        let audit = |change: &str| request.audit(change, queue);
+        let mut purged =
+            queues::purge(broker, request.requester(), queue, bounds.as_deref(), &check, &audit).await?;
         if request.is_part() {
             return Reply::of(&purged);
         }
         let others =
-            forward::parts_of::<Purged>(&request, &other_nodes(request.broker()), forward::WORK_PATIENCE)
-                .await;
+            forward::parts_of::<Purged>(&request, &other_nodes(broker), forward::WORK_PATIENCE).await;
         for (_, part) in others.parts {
             purged.jobs = purged.jobs.saturating_add(part.jobs);
             purged.purged_partitions = purged.purged_partitions.saturating_add(part.purged_partitions);

@@ -2,10 +2,10 @@
 
 use hyper::StatusCode;
 use ottla_engine::{
-    broker::operator::OperatorError,
-    queues::delivery::{ScheduleCall, ScheduleError},
+    queues::delivery::{ScheduleError, schedule_change},
     rules::ResourceKind,
 };
+use ottla_operator::{OperatorError, ScheduleCall};
 use serde::Deserialize;
 
 use super::complete;
@@ -44,7 +44,7 @@ pub(crate) async fn cancel(request: Request) -> Answer {
 async fn answer(request: Request, call: ScheduleCall) -> Answer {
     request.check(call.operation(), ResourceKind::Topic, &call.topic)?;
     let outcome = request.broker().delivery().answer_schedule_call(&call).await;
-    if let Some(change) = call.change(&outcome) {
+    if let Some(change) = schedule_change(&call, &outcome) {
         request.audit(change, &call.topic);
     }
     match outcome {

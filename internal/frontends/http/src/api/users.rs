@@ -2,11 +2,10 @@
 
 use hyper::StatusCode;
 use ottla_engine::{
-    UserChange,
-    broker::operator::OperatorCall,
-    credentials,
+    UserChange, credentials,
     rules::{Mechanism, Operation, ResourceKind, check_password, check_user_name},
 };
+use ottla_operator::{EndedLogins, OperatorCall};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::task::spawn_blocking;
@@ -110,7 +109,7 @@ async fn set_password(request: &Request, name: &str, password: String) -> Answer
 
 async fn end_old_logins(request: &Request, name: String) -> Answer {
     let why = match run_and_audit(request, OperatorCall::EndLogins(name)).await {
-        Ok(answer) => match answer["older_broker"].as_i64() {
+        Ok(answer) => match EndedLogins::deserialize(answer).map_err(Error::unavailable)?.older_broker {
             None => return done(),
             Some(node) => {
                 format!("broker {node} is older, and keeps the connections until you disconnect the user")

@@ -1,23 +1,16 @@
 //! DescribeCluster (60), versions 0 to 2: returns the brokers and the cluster id (KIP-700).
 //!
-//! Ottla's command line also sends [its own calls](ottla_engine::broker::operator) in a tagged field of this request. The field can
+//! Ottla's command line also sends [its own calls](ottla_operator) in a tagged field of this request. The field can
 //! instead have `registry METHOD TARGET`, a line feed and a body. The schema registry answers with a status, a line feed and a body.
 
 use bytes::Bytes;
-use ottla_engine::{
-    broker::operator::{OperatorCall, OperatorError},
-    records::schemas::RegistryUser,
-    registry,
-    rules::Operation,
-};
+use ottla_engine::{records::schemas::RegistryUser, registry};
 use ottla_protocol::{
     ErrorCode, OPERATOR_CALL,
     messages::describe_cluster::{DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse},
 };
-use serde_json::Value;
-use tokio::task::spawn_local;
 
-use super::queue_calls::{self, CallError, require, unavailable};
+use super::operator_calls::{self, CallError};
 use crate::{
     context::{Call, Context},
     reply::{Reply, RequestError, frame},
@@ -78,48 +71,12 @@ async fn operate(context: &Context, json: Bytes) -> DescribeClusterResponse {
     if let Some(call) = registry_call(&json) {
         return answered(ask_registry(context, call).await.into());
     }
-    let answer = match answer_call(context, &json[..json.len().min(CALL_BYTES_MAX)]).await {
+    let answer = match operator_calls::answer(context, &json[..json.len().min(CALL_BYTES_MAX)]).await {
         Ok(answer) => Ok(answer),
         Err(CallError::Failed(error)) => Err(error),
         Err(CallError::Denied(code, why)) => return refused(code, &why),
     };
     answered(serde_json::to_vec(&answer).unwrap_or_default().into())
-}
-
-async fn answer_call(context: &Context, json: &[u8]) -> Result<Value, CallError> {
-    if let Ok(call) = serde_json::from_slice(json) {
-        return queue_calls::answer(context, call).await;
-    }
-    let call = serde_json::from_slice::<OperatorCall>(json).map_err(|_| {
-        OperatorError::Invalid("the broker does not know this command; it may be older".into())
-    })?;
-    let (operation, kind, name) = call.permission();
-    require(context, operation, kind, name)?;
-    match call {
-        OperatorCall::Conditions => {
-            context.broker().condition_checks().measure().await;
-            let sees = |kind, name: &str| context.allows_silently(Operation::Describe, kind, name);
-            Ok(serde_json::json!(context.broker().condition_checks().health(&sees)))
-        }
-        // A task audits the change even if the connection closes.
-        OperatorCall::Kick(_)
-        | OperatorCall::DeleteSession(_)
-        | OperatorCall::RemoveRetained(_)
-        | OperatorCall::EndLogins(_)
-        | OperatorCall::RemoveUser(_) => {
-            spawn_local(run_and_audit(context.clone(), call)).await.map_err(|error| unavailable(&error))?
-        }
-        call => run_and_audit(context.clone(), call).await,
-    }
-}
-
-async fn run_and_audit(context: Context, call: OperatorCall) -> Result<Value, CallError> {
-    let caller = Some(context.session.connection.clone());
-    let outcome = context.broker().operator().operate_for(caller, call.clone()).await;
-    if let Some((change, name)) = call.audit_line(&outcome) {
-        context.audit_change(&change, &name);
-    }
-    Ok(outcome?)
 }
 
 fn registry_call(field: &Bytes) -> Option<registry::Call> {

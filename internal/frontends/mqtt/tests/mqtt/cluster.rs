@@ -2,11 +2,9 @@
 
 use std::{collections::BTreeSet, io::ErrorKind, net::TcpStream, sync::Arc, thread, time::Duration};
 
-use ottla_engine::{
-    MQTT_STATE_TOPIC,
-    broker::operator::{OperatorCall, Paging, SessionName},
-};
+use ottla_engine::MQTT_STATE_TOPIC;
 use ottla_mqtt::{Route, Routes};
+use ottla_operator::{OperatorCall, Paging, SessionName};
 use ottla_records::{ProducerEpoch, ProducerId, Sequence};
 use ottla_simulator::simulate;
 use ottla_storage::{Random, SeededRandom};

@@ -1,8 +1,6 @@
 //! The calls of an operator, and the records of connects and disconnects.
 
-use ottla_engine::broker::operator::{
-    OperatorCall, OperatorError, Paging, RetainedName, SessionName, SessionQuery,
-};
+use ottla_operator::{OperatorCall, OperatorError, Paging, RetainedName, SessionName, SessionQuery};
 use ottla_testing_internal::{TestBroker, eventually};
 use serde_json::{Value, json};
 

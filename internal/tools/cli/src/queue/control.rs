@@ -1,8 +1,7 @@
 //! `ottla queue pause`, `resume`, `purge` and `delete`. `ottla_engine::admin::queues` has the rules of the last two.
 
 use ottla_client::{Admin, admin::ConfigResource};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use ottla_operator::{OperatorCall, PurgePlan, Purged, QueueTopic};
 
 use super::{describe, list};
 use crate::{
@@ -16,25 +15,6 @@ use crate::{
 };
 
 pub const PAUSED: &str = "share.delivery.paused";
-
-#[derive(Deserialize)]
-struct PurgePlan {
-    jobs: u64,
-    bounds: Vec<Value>,
-}
-
-#[derive(Deserialize)]
-struct Purged {
-    jobs: usize,
-    purged_partitions: usize,
-    partitions: usize,
-}
-
-#[derive(Deserialize)]
-struct Part {
-    topic: String,
-    kept_because: Option<String>,
-}
 
 pub async fn set_paused(queue: &str, is_paused: bool, context: &Context) -> Result {
     let admin = &context.admin().await?;
@@ -53,8 +33,8 @@ pub async fn purge(queue: &str, consent: Consent, context: &Context) -> Result {
     let admin = &context.admin().await?;
     lookup::queue(admin, queue).await?;
     let brokers = operator::brokers(admin).await?;
-    let call = confirm_purge(admin, &brokers, queue, consent).await?;
-    let mut jobs = 0_usize;
+    let call = agreed_purge(admin, &brokers, queue, consent).await?;
+    let mut jobs = 0_u64;
     let mut done = 0_usize;
     let mut all = None;
     let mut outcome = Ok(());
@@ -81,16 +61,16 @@ pub async fn purge(queue: &str, consent: Consent, context: &Context) -> Result {
 }
 
 /// Returns the call that purges the jobs of the question. Those of a broker that fails lie outside the bounds, so they stay.
-async fn confirm_purge(admin: &Admin, brokers: &[i32], queue: &str, consent: Consent) -> Result<Value> {
-    let purge_all = json!({ "purge_queue": queue });
+async fn agreed_purge(admin: &Admin, brokers: &[i32], queue: &str, consent: Consent) -> Result<OperatorCall> {
+    let purge_all = OperatorCall::PurgeQueue(queue.into());
     if consent.is_given() {
         return Ok(purge_all);
     }
     let question = format!("Skip all jobs of queue {queue} that are not running?");
-    let mut plan = PurgePlan { jobs: 0, bounds: Vec::new() };
+    let mut plan = PurgePlan::default();
     let mut failure = None;
     for broker in brokers {
-        match operator::call::<PurgePlan>(admin, *broker, &json!({ "plan_purge": queue })).await {
+        match operator::call::<PurgePlan>(admin, *broker, &OperatorCall::PlanPurge(queue.into())).await {
             Ok(part) => {
                 plan.jobs = plan.jobs.saturating_add(part.jobs);
                 plan.bounds.extend(part.bounds);
@@ -108,7 +88,7 @@ async fn confirm_purge(admin: &Admin, brokers: &[i32], queue: &str, consent: Con
         return Err(failure);
     }
     consent.ask(&format!("{question} Unfinished jobs: {}.", plan.jobs))?;
-    Ok(json!({ "purge_planned": [queue, plan.bounds] }))
+    Ok(OperatorCall::PurgePlanned(queue.into(), plan.bounds))
 }
 
 pub async fn delete(queue: &str, consent: Consent, context: &Context) -> Result {
@@ -127,10 +107,10 @@ pub async fn delete(queue: &str, consent: Consent, context: &Context) -> Result 
     }
     let parts = ask_coordinator(admin, &brokers, queue, Some(&agreed)).await?;
     let mut kept = Vec::new();
-    for Part { topic, kept_because } in &parts {
+    for QueueTopic { topic, kept_because } in &parts {
         if let Some(why) = kept_because {
             terminal::note(&format!("Kept topic {topic}, because {why}."));
-            kept.push(topic);
+            kept.push(&**topic);
         }
     }
     let table = Table::of(&["queue", "deleted_topics", "kept_topics"], [row![queue, deleted(&parts), kept]]);
@@ -168,7 +148,7 @@ async fn confirm_deletion(
     }
 }
 
-fn deleted(parts: &[Part]) -> Vec<&str> {
+fn deleted(parts: &[QueueTopic]) -> Vec<&str> {
     parts.iter().filter(|it| it.kept_because.is_none()).map(|it| &*it.topic).collect()
 }
 
@@ -178,10 +158,12 @@ async fn ask_coordinator(
     brokers: &[i32],
     queue: &str,
     agreed: Option<&[&str]>,
-) -> Result<Vec<Part>> {
+) -> Result<Vec<QueueTopic>> {
+    let call =
+        OperatorCall::DeleteQueue(queue.into(), agreed.map(|it| it.iter().map(|&it| it.into()).collect()));
     let mut failure = None;
     for broker in brokers {
-        match operator::call(admin, *broker, &json!({ "delete_queue": [queue, agreed] })).await {
+        match operator::call(admin, *broker, &call).await {
             Ok(Some(parts)) => return Ok(parts),
             Ok(None) => {}
             Err(error) if error.exit == Exit::Unreachable => failure = failure.or(Some(error)),
@@ -196,7 +178,8 @@ async fn ask_coordinator(
 /// A sentence for a question.
 async fn backlog(admin: &Admin, brokers: &[i32], queue: &str) -> String {
     let description = describe::ask(admin, &mut brokers.to_vec(), queue).await;
-    format!(" Unfinished jobs: {}.", shown(description.ok().and_then(|it| it.total("unfinished"))))
+    let jobs = description.ok().and_then(|it| describe::total(&it, "unfinished"));
+    format!(" Unfinished jobs: {}.", shown(jobs))
 }
 
 fn shown(count: Option<impl ToString>) -> String {

@@ -9,7 +9,6 @@ use ottla_client::{
     admin::{ConfigEntry, ConfigResource, ConfigSource, NewTopic},
 };
 
-use super::describe::Description;
 use crate::{
     config,
     context::{Context, Pair, setting},
@@ -150,14 +149,11 @@ pub fn default_letters(queue: &str) -> String {
 /// Unless the user has `chosen` another topic, a queue takes over the one that the broker has created for its group.
 pub async fn choose_letters(admin: &Admin, queue: &str, chosen: Option<&str>) -> Result<Letters> {
     let mut brokers = operator::brokers(admin).await?;
-    let (named, of_broker) = match operator::describe_queue::<Description>(admin, &mut brokers, queue).await?
-    {
-        Some(it) => (it.named_letter_topic, it.default_letter_topic),
-        None => (None, None),
-    };
+    let description = operator::describe_queue(admin, &mut brokers, queue).await?.unwrap_or_default();
+    let (named, of_broker) = (description.named_letter_topic, description.default_letter_topic);
     let in_use = of_broker.as_deref().filter(|_| named.is_none() || named == of_broker);
     let topic = chosen.or(in_use).map_or_else(|| default_letters(queue), String::from);
-    let takes_over = of_broker.as_ref() == Some(&topic) && named != of_broker;
+    let takes_over = of_broker.as_deref() == Some(&*topic) && named != of_broker;
     let lifted = KEEPS_ALL.iter().filter(|_| takes_over).map(|&(name, value)| (name.into(), value.into()));
     Ok(Letters { topic, lifted: lifted.collect() })
 }

@@ -1,8 +1,7 @@
 //! `ottla queue describe`. A total is unknown if the count of any partition is.
 
 use ottla_client::Admin;
-use serde::Deserialize;
-use serde_json::Value;
+use ottla_operator::{QueueDescription, QueuePartition};
 
 use crate::{
     context::Context,
@@ -12,7 +11,6 @@ use crate::{
     terminal,
 };
 
-/// The columns of a partition are also the fields of the broker's answer.
 const PARTITION_COLUMNS: &[&str] = &[
     "topic",
     "partition",
@@ -40,21 +38,6 @@ const QUEUE_COLUMNS: &[&str] = &[
     "dead_letter_topic",
     "partitions",
 ];
-
-#[derive(Deserialize)]
-pub struct Description {
-    partitions: Vec<Value>,
-    is_complete: bool,
-    /// Whether the broker has paused the retries.
-    pub is_paused: bool,
-    pub is_paused_by_operator: bool,
-    pub has_http_workers: bool,
-    dead_letter_topic: Option<String>,
-    /// The dead-letter topic that the group's settings name.
-    pub named_letter_topic: Option<String>,
-    /// The dead-letter topic that the broker has created for the group.
-    pub default_letter_topic: Option<String>,
-}
 
 pub async fn run(mut queues: Vec<String>, context: &Context) -> Result {
     let admin = &context.admin().await?;
@@ -88,7 +71,7 @@ pub async fn run(mut queues: Vec<String>, context: &Context) -> Result {
                  or set share.retry.backoff.ms=0 for the group until they are given up.",
             );
         }
-        table.push(description.into_row(queue, members(admin, queue).await?));
+        table.push(into_row(description, queue, members(admin, queue).await?));
     }
     context.print_or(&table, "There are no queues.")
 }
@@ -107,33 +90,39 @@ pub async fn members(admin: &Admin, queue: &str) -> Result<Option<usize>> {
     Ok(admin.describe_share_groups([queue]).await?.remove(0).1.ok().map(|it| it.members.len()))
 }
 
-pub async fn ask(admin: &Admin, brokers: &mut [i32], queue: &str) -> Result<Description> {
+pub async fn ask(admin: &Admin, brokers: &mut [i32], queue: &str) -> Result<QueueDescription> {
     let description = operator::describe_queue(admin, brokers, queue).await?;
     description.ok_or_else(|| Failure::other("this command needs an Ottla broker"))
 }
 
-impl Description {
-    /// Whether its topics were deleted. A new topic with the same name does not belong to the queue.
-    pub fn has_no_topic(&self) -> bool {
-        self.is_complete && self.partitions.is_empty()
-    }
+/// Whether its topics were deleted. A new topic with the same name does not belong to the queue.
+pub fn has_no_topic(queue: &QueueDescription) -> bool {
+    queue.is_complete && queue.partitions.is_empty()
+}
 
-    /// The sum of a count over all partitions.
-    pub fn total(&self, name: &str) -> Option<i64> {
-        let sum = self.partitions.iter().try_fold(0, |sum: i64, it| sum.checked_add(it[name].as_i64()?));
-        sum.filter(|_| self.is_complete)
-    }
+/// The sum of a count over all partitions.
+pub fn total(queue: &QueueDescription, name: &str) -> Option<i64> {
+    let index = COUNTS.iter().position(|it| *it == name)?;
+    let sum = queue.partitions.iter().try_fold(0, |sum: i64, it| sum.checked_add(counts(it)[index]?));
+    sum.filter(|_| queue.is_complete)
+}
 
-    fn into_row(self, queue: &str, members: Option<usize>) -> Vec<Cell> {
-        let mut row = row![queue, members];
-        let mut partitions = Table::new(PARTITION_COLUMNS);
-        row.extend(COUNTS.iter().map(|name| Cell::from(self.total(name))));
-        for it in &self.partitions {
-            let mut cells = row![it["topic"].as_str(), it["partition"].as_i64()];
-            cells.extend(COUNTS.iter().map(|name| Cell::from(it[name].as_i64())));
-            partitions.push(cells);
-        }
-        row.extend(row![self.dead_letter_topic, partitions]);
-        row
+/// In the order of [`COUNTS`].
+fn counts(it: &QueuePartition) -> Vec<Option<i64>> {
+    let outcomes = it.outcomes.map(|it| [it.accepted, it.retried, it.dead, it.dropped, it.deleted]);
+    let outcomes = outcomes.map_or([None; 5], |it| it.map(|count| count.try_into().ok()));
+    [it.unfinished, it.running, it.in_backoff].into_iter().chain(outcomes).collect()
+}
+
+fn into_row(description: QueueDescription, queue: &str, members: Option<usize>) -> Vec<Cell> {
+    let mut row = row![queue, members];
+    let mut partitions = Table::new(PARTITION_COLUMNS);
+    row.extend(COUNTS.iter().map(|name| Cell::from(total(&description, name))));
+    for it in &description.partitions {
+        let mut cells = row![&*it.topic, it.partition];
+        cells.extend(counts(it).into_iter().map(Cell::from));
+        partitions.push(cells);
     }
+    row.extend(row![description.dead_letter_topic, partitions]);
+    row
 }

@@ -1,8 +1,7 @@
 //! `ottla queue dead-letters`. Each broker lists the letters in the partitions that it leads.
 
 use clap::value_parser;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use ottla_operator::{Letter, LetterList, OperatorCall};
 
 use super::waiting::time_cell;
 use crate::{
@@ -25,22 +24,14 @@ pub struct Flags {
     count: u16,
 }
 
-#[derive(Deserialize)]
-struct Part {
-    /// The number of partitions of the dead-letter topic, and of those that the broker leads.
-    partitions: usize,
-    led: usize,
-    letters: Vec<Value>,
-    more: bool,
-}
-
 pub async fn run(Flags { queue, count }: Flags, context: &Context) -> Result {
     let admin = &context.admin().await?;
     lookup::queue(admin, &queue).await?;
-    let mut parts = Vec::<Part>::new();
+    let mut parts = Vec::<LetterList>::new();
     let mut outcome = Ok(());
     for broker in operator::brokers(admin).await? {
-        let part = operator::call(admin, broker, &json!({ "list_letters": [queue, count] })).await;
+        let part =
+            operator::call(admin, broker, &OperatorCall::ListLetters(queue.clone(), count.into())).await;
         outcome = outcome.and(part.map(|it| parts.push(it)));
     }
     let covered = parts.iter().map(|it| it.led).fold(0, usize::saturating_add);
@@ -52,7 +43,7 @@ pub async fn run(Flags { queue, count }: Flags, context: &Context) -> Result {
         }));
     }
     let mut letters = Vec::from_iter(parts.iter().flat_map(|it| &it.letters));
-    letters.sort_by_key(|it| (it["time"].as_i64(), it["offset"].as_i64()));
+    letters.sort_by_key(|it| (it.time, it.offset));
     let has_more = letters.len() > count.into() || parts.iter().any(|it| it.more);
     letters.truncate(count.into());
     if letters.is_empty() && !is_complete {
@@ -62,24 +53,11 @@ pub async fn run(Flags { queue, count }: Flags, context: &Context) -> Result {
     let for_people = context.format == Format::Table;
     let columns = if for_people { &COLUMNS[..COLUMNS.len() - 1] } else { COLUMNS };
     let rows = letters.iter().map(|it| {
-        let source = &it["source"];
-        let job = format!(
-            "{}:{}:{}",
-            source["topic"].as_str().unwrap_or_default(),
-            source["partition"],
-            source["offset"]
-        );
-        let time = time_cell(it["time"].as_i64(), context.format);
-        let reason = it["error"].as_str().or(it["reason"].as_str());
-        let mut cells = row![
-            name(it),
-            time,
-            job,
-            it["deliveries"].as_i64(),
-            reason,
-            it["preview"].as_str(),
-            it["output"].as_str()
-        ];
+        let job = format!("{}:{}:{}", it.source.topic, it.source.partition, it.source.offset);
+        let time = time_cell(it.time, context.format);
+        let reason = it.error.as_ref().or(it.reason.as_ref());
+        let mut cells =
+            row![name(it), time, job, it.deliveries, reason, it.preview.as_ref(), it.output.as_ref()];
         cells.truncate(columns.len());
         cells
     });
@@ -90,7 +68,7 @@ pub async fn run(Flags { queue, count }: Flags, context: &Context) -> Result {
     };
     context.print_or(&Table::of(columns, rows), empty)?;
     for (letter, output) in
-        letters.iter().filter_map(|it| Some((name(it), it["output"].as_str().filter(|_| for_people)?)))
+        letters.iter().filter_map(|it| Some((name(it), it.output.as_deref().filter(|_| for_people)?)))
     {
         let lines = String::from_iter(output.lines().map(|line| format!("  {}\n", terminal::escaped(line))));
         terminal::print(&format!("\nThe error output of {}:\n{lines}", terminal::escaped(&letter)))?;
@@ -102,6 +80,6 @@ pub async fn run(Flags { queue, count }: Flags, context: &Context) -> Result {
 }
 
 /// The name that `retry` and `discard` take.
-fn name(letter: &Value) -> String {
-    format!("{}:{}", letter["partition"], letter["offset"])
+fn name(letter: &Letter) -> String {
+    format!("{}:{}", letter.partition, letter.offset)
 }

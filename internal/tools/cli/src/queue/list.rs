@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_client::Admin;
 use ottla_health::queues::QueueObservation;
-use serde::Deserialize;
-use serde_json::json;
+use ottla_operator::{OpenLetters, OperatorCall};
 
 use super::describe;
 use crate::{
@@ -14,27 +13,6 @@ use crate::{
     operator,
     table::{Table, row},
 };
-
-/// The open letters of a queue in the partitions of some brokers.
-#[derive(Default, Deserialize)]
-pub struct OpenLetters {
-    pub letters: usize,
-    counted_partitions: usize,
-    partitions: usize,
-}
-
-impl OpenLetters {
-    pub fn add(&mut self, part: &Self) {
-        self.letters = self.letters.saturating_add(part.letters);
-        self.counted_partitions = self.counted_partitions.saturating_add(part.counted_partitions);
-        self.partitions = self.partitions.max(part.partitions);
-    }
-
-    /// `None` unless all partitions are counted.
-    pub fn total(&self) -> Option<usize> {
-        (self.counted_partitions == self.partitions).then_some(self.letters)
-    }
-}
 
 pub async fn run(context: &Context) -> Result {
     let admin = &context.admin().await?;
@@ -46,13 +24,13 @@ pub async fn run(context: &Context) -> Result {
         let Some(it) = context.check(describe::ask(admin, &mut brokers, queue).await) else { continue };
         let members = describe::members(admin, queue).await?;
         let observation = QueueObservation {
-            has_topic: !it.has_no_topic(),
+            has_topic: !describe::has_no_topic(&it),
             is_paused: it.is_paused_by_operator,
             is_failing: Some(it.is_paused),
             has_workers: it.has_http_workers.then_some(true).or(members.map(|count| count > 0)),
         };
         let dead = letters.get(queue).and_then(OpenLetters::total);
-        let total = |name| it.total(name).filter(|_| !it.has_no_topic());
+        let total = |name| describe::total(&it, name).filter(|_| !describe::has_no_topic(&it));
         table.push(row![queue, observation.state(), members, total("unfinished"), total("running"), dead]);
     }
     context.print_or(&table, "There are no queues.")
@@ -63,9 +41,9 @@ pub async fn open_letters(admin: &Admin, brokers: &[i32]) -> BTreeMap<String, Op
     let mut sums = BTreeMap::<_, OpenLetters>::new();
     for broker in brokers {
         let counts: Result<Vec<(String, OpenLetters)>> =
-            operator::call(admin, *broker, &json!("count_letters")).await;
+            operator::call(admin, *broker, &OperatorCall::CountLetters).await;
         for (queue, part) in counts.unwrap_or_default() {
-            sums.entry(queue).or_default().add(&part);
+            sums.entry(queue).or_default().add(part);
         }
     }
     sums

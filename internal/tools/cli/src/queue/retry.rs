@@ -4,10 +4,10 @@ use std::{collections::BTreeSet, mem};
 
 use ottla_client::Admin;
 use ottla_health::queues::group_names;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use ottla_operator::{
+    Bound, HandledLetters, LetterChoice, LetterPlace, LetterPlan, OpenLetters, OperatorCall,
+};
 
-use super::list::OpenLetters;
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
@@ -21,9 +21,6 @@ const CALL_LETTERS: usize = 100;
 /// How often a broker is asked to go on counting. Each call takes up to two seconds.
 const PLAN_CALLS_MAX: usize = 30;
 
-/// The partition and the offset of a letter.
-type Letter = (i32, i64);
-
 /// The flags of `retry`.
 #[derive(Debug, clap::Args)]
 pub struct RetryFlags {
@@ -31,7 +28,7 @@ pub struct RetryFlags {
     queue: String,
     /// The letters as `ottla queue dead-letters` names them, such as 0:17 [default: all]
     #[arg(value_name = "LETTER", value_parser = letter)]
-    letters: Vec<Letter>,
+    letters: Vec<LetterPlace>,
     #[command(flatten)]
     consent: Consent,
 }
@@ -43,29 +40,12 @@ pub struct DiscardFlags {
     queue: String,
     /// The letters as `ottla queue dead-letters` names them, such as 0:17
     #[arg(value_name = "LETTER", value_parser = letter, required_unless_present = "all")]
-    letters: Vec<Letter>,
+    letters: Vec<LetterPlace>,
     /// Discard all letters. The command asks first
     #[arg(long, conflicts_with = "letters")]
     all: bool,
     #[command(flatten)]
     consent: Consent,
-}
-
-/// The answer to one call.
-#[derive(Deserialize)]
-struct Step {
-    /// The number of partitions of the dead-letter topic, those that the broker leads, and the records in them.
-    partitions: usize,
-    led: Vec<i32>,
-    records: usize,
-    sent: usize,
-    discarded: usize,
-    skipped: usize,
-    more: bool,
-    /// Whether the error names other groups that the call has not confirmed. Release 0.6 sends none.
-    #[serde(default)]
-    is_unconfirmed: bool,
-    error: Option<String>,
 }
 
 #[derive(Default)]
@@ -74,27 +54,17 @@ struct Totals {
     handled: usize,
     skipped: usize,
     partitions: Option<usize>,
-    finished_partitions: BTreeSet<i32>,
+    finished_partitions: BTreeSet<usize>,
     /// Whether the plan has left out letters.
     is_partial: bool,
     is_unconfirmed: bool,
-}
-
-/// The plan of one broker.
-#[derive(Deserialize)]
-struct Part {
-    open: OpenLetters,
-    /// Whether the broker has not counted its partitions to their ends.
-    is_partial: bool,
-    bounds: Vec<Value>,
-    other_groups: BTreeSet<Option<String>>,
 }
 
 /// The letters that a question shows, and the other groups that a retry reaches.
 #[derive(Default)]
 struct Plan {
     open: OpenLetters,
-    bounds: Vec<Value>,
+    bounds: Vec<Bound>,
     other_groups: BTreeSet<Option<String>>,
     /// The brokers that have answered, and the failure of another one.
     brokers: Vec<i32>,
@@ -161,11 +131,11 @@ pub async fn retry(RetryFlags { queue, letters, consent }: RetryFlags, context: 
     context.print_changes(&table, |row| format!("Jobs sent again: {}.", row[1]))
 }
 
-fn letter(text: &str) -> Result<Letter, &'static str> {
+fn letter(text: &str) -> Result<LetterPlace, &'static str> {
     let parsed = text
         .split_once(':')
         .and_then(|(partition, offset)| Some((partition.parse().ok()?, offset.parse().ok()?)));
-    parsed.filter(|it: &Letter| it.0 >= 0 && it.1 >= 0).ok_or("write PARTITION:OFFSET, such as 0:17")
+    parsed.filter(|it: &LetterPlace| it.1 >= 0).ok_or("write PARTITION:OFFSET, such as 0:17")
 }
 
 impl Plan {
@@ -174,9 +144,9 @@ impl Plan {
         let mut plan = Self::default();
         let mut failure = None;
         for broker in operator::brokers(admin).await? {
-            match Part::of(admin, broker, queue, discards).await {
+            match plan_of(admin, broker, queue, discards).await {
                 Ok(part) => {
-                    plan.open.add(&part.open);
+                    plan.open.add(part.open);
                     plan.bounds.extend(part.bounds);
                     plan.other_groups.extend(part.other_groups);
                     plan.brokers.push(broker);
@@ -197,8 +167,8 @@ impl Plan {
     }
 
     /// The letters, for a question.
-    fn words(&self, named: &[Letter]) -> String {
-        match if named.is_empty() { self.open.letters } else { named.len() } {
+    fn words(&self, named: &[LetterPlace]) -> String {
+        match if named.is_empty() { self.open.letters } else { named.len() as u64 } {
             _ if named.is_empty() && self.is_unbounded => "all dead letters".into(),
             1 => "1 dead letter".into(),
             count => format!("{count} dead letters"),
@@ -206,19 +176,17 @@ impl Plan {
     }
 }
 
-impl Part {
-    /// Each call continues the count of the one before.
-    async fn of(admin: &Admin, broker: i32, queue: &str, discards: bool) -> Result<Self> {
-        let call = json!({ "plan_letters": [queue, discards] });
-        let mut part: Self = operator::call(admin, broker, &call).await?;
-        for _ in 1..PLAN_CALLS_MAX {
-            if !part.is_partial {
-                break;
-            }
-            part = operator::call(admin, broker, &call).await?;
+/// Each call continues the count of the one before.
+async fn plan_of(admin: &Admin, broker: i32, queue: &str, discards: bool) -> Result<LetterPlan> {
+    let call = OperatorCall::PlanLetters(queue.into(), discards);
+    let mut part: LetterPlan = operator::call(admin, broker, &call).await?;
+    for _ in 1..PLAN_CALLS_MAX {
+        if !part.is_partial {
+            break;
         }
-        Ok(part)
+        part = operator::call(admin, broker, &call).await?;
     }
+    Ok(part)
 }
 
 impl Totals {
@@ -227,18 +195,15 @@ impl Totals {
         &mut self,
         admin: &Admin,
         queue: &str,
-        letters: &[Letter],
+        letters: &[LetterPlace],
         discards: bool,
         plan: Plan,
     ) -> Result {
-        let call = |letters: Option<&[Letter]>| {
-            let choice = json!({
-                "discards": discards,
-                "letters": letters,
-                "bounds": letters.is_none().then_some(&plan.bounds),
-                "other_groups": plan.other_groups,
-            });
-            json!({ "handle_letters": [queue, choice] })
+        let call = |letters: Option<&[LetterPlace]>| {
+            let bounds = letters.is_none().then(|| plan.bounds.clone());
+            let (letters, other_groups) = (letters.map(Vec::from), plan.other_groups.clone());
+            let choice = LetterChoice { discards, letters, bounds, other_groups };
+            OperatorCall::HandleLetters(queue.into(), choice)
         };
         let calls = match letters {
             [] => vec![call(None)],
@@ -281,7 +246,7 @@ impl Totals {
         count > 0
     }
 
-    async fn ask(&mut self, admin: &Admin, broker: i32, calls: &[Value]) -> Result {
+    async fn ask(&mut self, admin: &Admin, broker: i32, calls: &[OperatorCall]) -> Result {
         let mut led = Vec::new();
         for call in calls {
             led = self.repeat(admin, broker, call).await?;
@@ -291,11 +256,11 @@ impl Totals {
     }
 
     /// Repeats a call until no letters are left. Returns the partitions of the broker.
-    async fn repeat(&mut self, admin: &Admin, broker: i32, call: &Value) -> Result<Vec<i32>> {
+    async fn repeat(&mut self, admin: &Admin, broker: i32, call: &OperatorCall) -> Result<Vec<usize>> {
         // Jobs that die again must not keep the command running. So it stops after as many letters as there were at first.
         let mut letters_left = None;
         loop {
-            let step: Step = operator::call(admin, broker, call).await?;
+            let step: HandledLetters = operator::call(admin, broker, call).await?;
             let handled = step.sent.saturating_add(step.discarded);
             self.handled = self.handled.saturating_add(handled);
             self.skipped = self.skipped.saturating_add(step.skipped);

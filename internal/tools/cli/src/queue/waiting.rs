@@ -2,9 +2,9 @@
 
 use jiff::Timestamp;
 use ottla_client::Admin;
+use ottla_operator::{Cancelled, OperatorCall, ScheduleCall, ScheduledPage};
 use ottla_text::amounts::counted;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde::de::DeserializeOwned;
 
 use crate::{
     context::Context,
@@ -38,7 +38,7 @@ pub struct CancelFlags {
     consent: terminal::Consent,
 }
 
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 struct Selection {
     /// The topic to which the jobs were produced. It may be deleted
     topic: String,
@@ -50,36 +50,17 @@ struct Selection {
     key_base64: Option<String>,
 }
 
-/// The answer to a list or to a cancellation.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Answer {
-    items: Vec<Value>,
-    waiting: i64,
-    cancelled: i64,
-    incomplete: Option<String>,
-    next: Option<String>,
-}
-
 pub async fn list(ListFlags { jobs, count }: ListFlags, context: &Context) -> Result {
     let admin = context.admin().await?;
     let mut call = jobs.call();
     let mut left = count;
     let mut table = Table::new(&["due", "target", "partition", "key", "key_base64", "preview"]);
     let last = loop {
-        call["limit"] = left.min(PAGE_ITEMS).into();
-        let page = ask(&admin, &call).await?;
-        for job in &page.items {
-            let [target, key, binary, preview] =
-                ["target", "key", "key_base64", "preview"].map(|it| job[it].as_str());
-            table.push(row![
-                time_cell(job["due"].as_i64(), context.format),
-                target,
-                job["partition"].as_i64(),
-                key,
-                binary,
-                preview
-            ]);
+        call.limit = Some(left.min(PAGE_ITEMS) as usize);
+        let mut page: ScheduledPage = ask(&admin, &call).await?;
+        for job in page.items.drain(..) {
+            let due = time_cell(job.due, context.format);
+            table.push(row![due, job.target, job.partition, job.key, job.key_base64, job.preview]);
             left = left.saturating_sub(1);
         }
         if let Some(why) = &page.incomplete {
@@ -88,7 +69,7 @@ pub async fn list(ListFlags { jobs, count }: ListFlags, context: &Context) -> Re
         if left == 0 || page.next.is_none() {
             break page;
         }
-        call["after"] = page.next.into();
+        call.after = page.next;
     };
     context.print_or(&table, "No waiting job matches.")?;
     if last.next.is_some() {
@@ -99,17 +80,16 @@ pub async fn list(ListFlags { jobs, count }: ListFlags, context: &Context) -> Re
 
 pub async fn cancel(CancelFlags { jobs, all, consent }: CancelFlags, context: &Context) -> Result {
     let admin = context.admin().await?;
-    let mut call = jobs.call();
-    let mut cancelled = 0_i64;
+    let mut call = ScheduleCall { cancels: true, all, ..jobs.call() };
+    let mut cancelled = 0_u64;
     if all {
         consent.ask(&format!("Cancel all waiting jobs of {}?", jobs.topic))?;
     }
-    (call["cancels"], call["all"]) = (true.into(), all.into());
     loop {
-        let answer = ask(&admin, &call).await?;
+        let answer: Cancelled = ask(&admin, &call).await?;
         cancelled = cancelled.saturating_add(answer.cancelled);
         let Some(next) = answer.next else { break };
-        call["after"] = next.into();
+        call.after = Some(next);
     }
     let table = Table::of(&["topic", "cancelled"], [row![jobs.topic, cancelled]]);
     context.print_changes(&table, |row| format!("Cancelled {} of {}.", counted(cancelled, "job"), row[0]))
@@ -117,7 +97,8 @@ pub async fn cancel(CancelFlags { jobs, all, consent }: CancelFlags, context: &C
 
 /// Warns unless the broker knows that a deleted topic with a schedule has left no jobs.
 pub async fn warn_after_deletion(admin: &Admin, topic: &str) {
-    let count = match ask(admin, &json!({ "topic": topic, "limit": 1 })).await {
+    let call = ScheduleCall { topic: topic.into(), limit: Some(1), ..ScheduleCall::default() };
+    let count = match ask::<ScheduledPage>(admin, &call).await {
         Ok(answer) => format!(" ({})", answer.waiting),
         Err(failure) if failure.exit == Exit::NotFound => return,
         Err(_) => String::new(),
@@ -128,21 +109,22 @@ pub async fn warn_after_deletion(admin: &Admin, topic: &str) {
 }
 
 impl Selection {
-    fn call(&self) -> Value {
-        json!({ "topic": self.topic, "key": self.key, "key_base64": self.key_base64 })
+    fn call(&self) -> ScheduleCall {
+        let Self { topic, key, key_base64 } = self.clone();
+        ScheduleCall { topic, key, key_base64, ..ScheduleCall::default() }
     }
 }
 
 /// Any broker can answer.
-async fn ask(admin: &Admin, call: &Value) -> Result<Answer> {
+async fn ask<T: DeserializeOwned>(admin: &Admin, call: &ScheduleCall) -> Result<T> {
     let broker = operator::brokers(admin).await?.first().copied().unwrap_or_default();
-    operator::call(admin, broker, &json!({ "schedule": call })).await
+    operator::call(admin, broker, &OperatorCall::Schedule(call.clone())).await
 }
 
 /// People see a date that `deliver-at` takes, and programs get milliseconds since 1970.
-pub fn time_cell(ms: Option<i64>, format: Format) -> Cell {
-    match ms.map(Timestamp::from_millisecond) {
-        Some(Ok(time)) if format == Format::Table => format!("{time:.0}").into(),
+pub fn time_cell(ms: i64, format: Format) -> Cell {
+    match Timestamp::from_millisecond(ms) {
+        Ok(time) if format == Format::Table => format!("{time:.0}").into(),
         _ => ms.into(),
     }
 }

@@ -1,4 +1,4 @@
-//! Sends the calls that a single broker answers since 0.6.0. `ottla_engine::admin::undelete` defines their JSON.
+//! Sends the calls that a single broker answers since 0.6.0. [`UndeleteCall`] defines them.
 
 use std::ops::Range;
 
@@ -7,7 +7,8 @@ use ottla_cli_shared::{
     operator,
 };
 use ottla_client::Admin;
-use serde_json::{Value, json};
+use ottla_operator::{OperatorCall, UndeleteCall};
+use serde::de::DeserializeOwned;
 
 use crate::topic::Side;
 
@@ -29,7 +30,7 @@ impl Calls {
 
     /// The deleted topics of a name, each with whether it is restored. The latest comes first. `None` if the broker knows no calls.
     pub async fn deletions(&self, name: &str) -> Result<Option<Vec<(TopicId, bool)>>> {
-        match operator::call(&self.admin, self.broker, &json!({"undelete": {"deletions": name}})).await {
+        match self.send(UndeleteCall::Deletions(name.into())).await {
             Err(failure) if failure.exit == Exit::Usage => Ok(None),
             answer => answer.map(Some),
         }
@@ -38,25 +39,29 @@ impl Calls {
     /// Moves a consumer group back to the first records. Returns whether it had members that read the topic, and must join again.
     /// `None` if the group belongs to the broker, and stays where it is.
     pub async fn restart(&self, group: &str, topic: &Side) -> Result<Option<bool>> {
-        Ok(self.send("restart_group", json!({"group": group, "topic": topic.id})).await?.as_bool())
+        self.send(UndeleteCall::RestartGroup { group: group.into(), topic: id_of(topic)? }).await
     }
 
     /// Lets a group begin at the first record of the partitions in which it has no offset, even if it has members.
     pub async fn begin(&self, group: &str, is_share: bool, topic: &Side, partitions: &[i32]) -> Result {
-        let name = if is_share { "begin_queue" } else { "begin_group" };
         for partitions in partitions.chunks(ITEMS_PER_CALL) {
-            self.send(name, json!({"group": group, "topic": topic.id, "partitions": partitions})).await?;
+            let (group, topic, partitions) = (group.into(), id_of(topic)?, partitions.into());
+            let call = match is_share {
+                true => UndeleteCall::BeginQueue { group, topic, partitions },
+                false => UndeleteCall::BeginGroup { group, topic, partitions },
+            };
+            self.send::<()>(call).await?;
         }
         Ok(())
     }
 
     pub async fn finished_jobs(&self, queue: &str, topic: &Side, partition: i32) -> Result<Vec<Range<i64>>> {
+        let topic = id_of(topic)?;
         let mut all = Vec::<Range<i64>>::new();
         loop {
             let from = all.last().map_or(0, |it| it.end);
-            let question = json!({"group": queue, "topic": topic.id, "partition": partition, "from": from});
-            let call = json!({"undelete": {"finished_jobs": question}});
-            let ranges: Vec<(i64, i64)> = operator::call(&self.admin, self.broker, &call).await?;
+            let call = UndeleteCall::FinishedJobs { group: queue.into(), topic, partition, from };
+            let ranges: Vec<(i64, i64)> = self.send(call).await?;
             if ranges.is_empty() {
                 return Ok(all);
             }
@@ -72,10 +77,11 @@ impl Calls {
         partition: i32,
         ranges: &[Range<i64>],
     ) -> Result<bool> {
+        let topic = id_of(topic)?;
         for ranges in ranges.chunks(ITEMS_PER_CALL) {
             let ranges = Vec::from_iter(ranges.iter().map(|it| (it.start, it.end)));
-            let change = json!({"group": queue, "topic": topic.id, "partition": partition, "ranges": ranges});
-            if self.send("finish_jobs", change).await? != true {
+            let call = UndeleteCall::FinishJobs { group: queue.into(), topic, partition, ranges };
+            if !self.send::<bool>(call).await? {
                 return Ok(false);
             }
         }
@@ -84,13 +90,15 @@ impl Calls {
 
     /// `ends` is the sum of the end offsets at the restore point. Returns how many more the deleted topic had.
     pub async fn complete(&self, deleted: TopicId, ends: i64, restored: &Side) -> Result<u64> {
-        let lost =
-            self.send("complete", json!({"topic": deleted, "ends": ends, "restored": restored.id})).await?;
-        lost.as_u64()
-            .ok_or_else(|| Failure::other("the broker has not counted the records after the restore point"))
+        let restored = id_of(restored)?;
+        self.send(UndeleteCall::Complete { topic: deleted, ends: ends as u64, restored }).await
     }
 
-    async fn send(&self, name: &str, fields: Value) -> Result<Value> {
-        operator::call(&self.admin, self.broker, &json!({"undelete": {name: fields}})).await
+    async fn send<T: DeserializeOwned>(&self, call: UndeleteCall) -> Result<T> {
+        operator::call(&self.admin, self.broker, &OperatorCall::Undelete(call)).await
     }
+}
+
+fn id_of(topic: &Side) -> Result<TopicId> {
+    topic.id.ok_or_else(|| Failure::other("the broker tells no topic ids"))
 }

@@ -8,7 +8,7 @@ use std::{ops::Range, time::Duration};
 use super::runs::{Run, Runs, State, truncate};
 
 /// The outcomes of a group's jobs in one partition. A finished job is in exactly one count other than `retried`.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq, serde::Deserialize, serde::Serialize)]
 pub struct Counts {
     pub accepted: u64,
     /// Failed deliveries after which the job stayed in the queue.

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
+use ottla_operator::QueueTopic;
 use ottla_security::{CLUSTER, Operation, ResourceKind};
 use ottla_storage::QueueChange;
-use serde::Serialize;
 
 use super::{
     Check, QueueAdminError, check_no_job_is_held, check_protection, is_job_held, sources, unavailable,
@@ -20,21 +20,13 @@ use crate::{
     settings::{OwnGroupSettings, SettingChanges},
 };
 
-/// A topic of a queue. Its JSON passes between programs.
-#[derive(Debug, Serialize)]
-pub struct Part {
-    pub topic: Arc<str>,
-    /// Why the topic stays. `None` if it goes with the queue.
-    pub kept_because: Option<&'static str>,
-}
-
 /// Tells what a deletion would do with each topic, or why it would fail. Only the queue's coordinator can answer.
 pub async fn deletion_plan(
     broker: &Broker,
     groups: &Groups,
     queue: &str,
     check: Check<'_>,
-) -> Result<Vec<Part>, QueueAdminError> {
+) -> Result<Vec<QueueTopic>, QueueAdminError> {
     let require = |operation, kind, name: &str| check(operation, kind, name).map_err(QueueAdminError::Denied);
     require(Operation::Delete, ResourceKind::Group, queue)?;
     let Some(GroupDescription::Share(group)) = groups.describe(queue).await.map_err(unavailable)? else {
@@ -68,7 +60,7 @@ pub async fn deletion_plan(
             })?;
             check_protection(broker, &topic)?;
         }
-        parts.push(Part { topic: topic.name.clone(), kept_because });
+        parts.push(QueueTopic { topic: topic.name.clone(), kept_because: kept_because.map(Into::into) });
     }
     Ok(parts)
 }
@@ -82,14 +74,14 @@ pub async fn delete(
     check: Check<'_>,
     requester: Requester,
     audit: &dyn Fn(&str, &str),
-) -> Result<Vec<Part>, QueueAdminError> {
+) -> Result<Vec<QueueTopic>, QueueAdminError> {
     let mut parts = deletion_plan(broker, groups, queue, check).await?;
     let requester = requester.beginning(broker.env()).through("the deletion of a queue");
     let letters = letter_topics(broker, queue);
-    let has_letters = |part: &Part| letters.iter().any(|it| it.name == part.topic);
-    let delete_topic = async |part: &mut Part| {
+    let has_letters = |part: &QueueTopic| letters.iter().any(|it| it.name == part.topic);
+    let delete_topic = async |part: &mut QueueTopic| {
         if part.kept_because.is_none() && agreed.iter().all(|name| **name != *part.topic) {
-            part.kept_because = Some("the request does not name it");
+            part.kept_because = Some("the request does not name it".into());
         }
         if part.kept_because.is_none()
             && let Some(id) = broker.topics().named(&part.topic).map(|it| it.id)
@@ -105,7 +97,8 @@ pub async fn delete(
     }
     forget_deleted_topics(broker, queue).await?;
     // A letter that still waited would create its topic again.
-    let stays = |part: &Part| part.kept_because.is_some() || agreed.iter().all(|name| **name != *part.topic);
+    let stays =
+        |part: &QueueTopic| part.kept_because.is_some() || agreed.iter().all(|name| **name != *part.topic);
     let keeps_letters = parts.iter().any(|it| has_letters(it) && stays(it));
     settle(broker, queue, keeps_letters).await?;
     // The first letter may have created its topic since the plan.

@@ -4,8 +4,8 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use ottla_operator::{LetterChoice, LetterPlan};
 use ottla_security::{Operation, ResourceKind};
-use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 use super::Check;
@@ -14,7 +14,7 @@ use crate::{
     groups::Groups,
     lag::{self, GroupLag},
     metadata::internal_topics::RESEND_GROUP_PREFIX,
-    queues::delivery::{LetterBound, LetterChoice, OpenLetters, Resend, ResendError},
+    queues::delivery::{Resend, ResendError},
 };
 
 /// A plan names at most this many other groups, and none with a longer id. So the confirmation fits into a request.
@@ -23,18 +23,6 @@ const NAMED_ID_BYTES_MAX: usize = 255;
 
 /// Whether the user may describe a group. It writes no audit line.
 type SeesGroup<'a> = &'a dyn Fn(&str) -> bool;
-
-/// The question before a retry or a discard, for the partitions that this broker leads. Its JSON passes between programs.
-#[derive(Deserialize, Serialize)]
-pub struct LetterPlan {
-    /// The open letters within the bounds.
-    pub open: OpenLetters,
-    /// Whether the deadline has ended the count.
-    pub is_partial: bool,
-    pub bounds: Vec<LetterBound>,
-    /// The other groups that a retry reaches. `None` stands for groups that the plan cannot name.
-    pub other_groups: BTreeSet<Option<String>>,
-}
 
 /// Counts until the deadline. The next plan continues the count.
 pub async fn plan_letters(

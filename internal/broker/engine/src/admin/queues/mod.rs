@@ -19,9 +19,9 @@ use ottla_storage::GroupKind;
 use thiserror::Error;
 
 pub use self::{
-    delete::{Part, delete, delete_group, deletion_plan},
-    letters::{LetterPlan, plan_letters, prepare_letters},
-    purge::{JobBound, PurgePlan, Purged, plan_purge, purge},
+    delete::{delete, delete_group, deletion_plan},
+    letters::{plan_letters, prepare_letters},
+    purge::{plan_purge, purge},
 };
 use crate::{
     Broker, Topic,

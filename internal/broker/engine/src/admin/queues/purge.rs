@@ -3,9 +3,9 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures_util::future::join_all;
+use ottla_operator::{Bound, PurgePlan, Purged};
 use ottla_security::{Operation, ResourceKind};
 use ottla_storage::gaps::records_in;
-use serde::{Deserialize, Serialize};
 
 use super::{Check, QueueAdminError, check_protection, sources, unavailable};
 use crate::{
@@ -16,28 +16,6 @@ use crate::{
 
 /// This many partitions share their commits.
 const PARTITIONS_AT_ONCE: usize = 64;
-
-/// The id of a partition's log, and the offset after the jobs that a plan covers there. A topic that is created again has other ids.
-pub type JobBound = (u64, i64);
-
-/// The jobs in the partitions of one broker, or of several. Its JSON passes between programs.
-#[derive(Debug, Default, Deserialize, Serialize)]
-pub struct PurgePlan {
-    /// The unfinished jobs within the bounds, or an upper limit.
-    pub jobs: u64,
-    pub bounds: Vec<JobBound>,
-    /// How many partitions the queue has.
-    pub partitions: usize,
-}
-
-/// The result of one broker, or of several. Its JSON passes between programs.
-#[derive(Debug, Default, Deserialize, Serialize)]
-pub struct Purged {
-    pub jobs: u64,
-    /// How many partitions are purged, and how many the queue has.
-    pub purged_partitions: usize,
-    pub partitions: usize,
-}
 
 /// Counts the unfinished jobs in the partitions that this broker leads.
 pub async fn plan_purge(
@@ -64,12 +42,14 @@ pub async fn plan_purge(
 }
 
 /// Finishes the jobs that no worker holds, in the partitions that this broker leads. `bounds` limits that to the jobs of a plan.
+/// `audit` gets the change.
 pub async fn purge(
     broker: &Broker,
     requester: Requester,
     queue: &str,
-    bounds: Option<&[JobBound]>,
+    bounds: Option<&[Bound]>,
     check: Check<'_>,
+    audit: &dyn Fn(&str),
 ) -> Result<Purged, QueueAdminError> {
     let requester = requester.beginning(broker.env());
     let name = quoted(&queue);
@@ -77,9 +57,11 @@ pub async fn purge(
     match &outcome {
         Ok(Purged { jobs, purged_partitions: partitions @ 1.., .. }) => {
             tracing::info!(jobs, partitions, "purged the queue {name}, because of {requester}");
+            audit("purged a queue");
         }
         Err(QueueAdminError::Unavailable(_)) => {
             tracing::info!("may have purged the queue {name}, because of {requester}");
+            audit("may have purged a queue");
         }
         _ => {}
     }
@@ -106,7 +88,7 @@ async fn permitted_sources(
 async fn skip_jobs(
     broker: &Broker,
     queue: &str,
-    bounds: Option<&[JobBound]>,
+    bounds: Option<&[Bound]>,
     check: Check<'_>,
 ) -> Result<Purged, QueueAdminError> {
     let (progress, topics) = permitted_sources(broker, queue, check).await?;

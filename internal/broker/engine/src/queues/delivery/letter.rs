@@ -4,8 +4,8 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 use ottla_coordinator::share::Cause;
-use ottla_records::{NewHeader, NewRecord, Record, RecordBatch, TimestampMs, TopicId};
-use serde_json::{Value, json};
+use ottla_operator::{Letter, LetterSource};
+use ottla_records::{NewHeader, NewRecord, Record, RecordBatch, TimestampMs};
 
 use super::copies;
 use crate::queues::{FailureNote, Queue};
@@ -15,28 +15,6 @@ const PREFIX: &str = "__dlq.errors.";
 /// How many bytes of a text a [`Letter`] keeps. No name of a topic is longer.
 const SHOWN_BYTES: usize = 256;
 const SHOWN_OUTPUT_BYTES: usize = 2048;
-
-/// Describes a letter in a dead-letter topic.
-#[derive(Debug)]
-pub struct Letter {
-    pub offset: i64,
-    pub time: TimestampMs,
-    pub source_topic: String,
-    pub source_partition: usize,
-    pub source_offset: i64,
-    pub deliveries: Option<u16>,
-    pub reason: Option<String>,
-    /// Whether it has the key, the value and the headers of its job.
-    pub has_copy: bool,
-    /// The beginning of the value.
-    pub preview: Option<String>,
-    /// The parts of the worker's [`FailureNote`].
-    error: Option<String>,
-    output: Option<String>,
-    /// The id of the job's topic, and the job's timestamp. They identify the job of a letter without a copy.
-    pub(super) source_id: Option<TopicId>,
-    pub(super) job_time: Option<TimestampMs>,
-}
 
 /// The observations of a failed job's record.
 #[derive(Default)]
@@ -51,42 +29,26 @@ pub(super) struct Job<'a> {
     pub(super) origins: &'a str,
 }
 
-/// A letter in a partition, as HTTP and the command line show it.
-pub fn letter_json((partition, letter): &(usize, Letter)) -> Value {
-    json!({
-        "partition": partition,
-        "offset": letter.offset,
-        "time": letter.time.0,
-        "source": { "topic": letter.source_topic, "partition": letter.source_partition, "offset": letter.source_offset },
-        "deliveries": letter.deliveries,
-        "reason": letter.reason,
-        "error": letter.error,
-        "output": letter.output,
-        "has_copy": letter.has_copy,
-        "preview": letter.preview,
+/// `None` if the record is no letter of this group. Several groups can share a topic, and clients can write anything to it.
+pub(super) fn read(record: &Record<'_>, partition: usize, group: &str) -> Option<Letter> {
+    header(record, "group").filter(|it| *it == group.as_bytes())?;
+    let topic = shown(header(record, "topic")?);
+    let source =
+        LetterSource { topic, partition: number(record, "partition")?, offset: number(record, "offset")? };
+    Some(Letter {
+        partition,
+        offset: record.offset.0,
+        time: record.timestamp.0,
+        source,
+        deliveries: number(record, "delivery.count"),
+        reason: header(record, "message").map(shown),
+        has_copy: has_copy(record),
+        preview: record.value.map(shown),
+        error: header(record, "error").map(shown),
+        output: header(record, "output").map(|it| beginning(it, SHOWN_OUTPUT_BYTES)),
+        source_id: number(record, "topic.id"),
+        job_time: number(record, "timestamp").map(TimestampMs),
     })
-}
-
-impl Letter {
-    /// `None` if the record is no letter of this group. Several groups can share a topic, and clients can write anything to it.
-    pub(super) fn parse(record: &Record<'_>, group: &str) -> Option<Self> {
-        header(record, "group").filter(|it| *it == group.as_bytes())?;
-        Some(Self {
-            offset: record.offset.0,
-            time: record.timestamp,
-            source_topic: shown(header(record, "topic")?),
-            source_partition: number(record, "partition")?,
-            source_offset: number(record, "offset")?,
-            deliveries: number(record, "delivery.count"),
-            reason: header(record, "message").map(shown),
-            has_copy: has_copy(record),
-            preview: record.value.map(shown),
-            error: header(record, "error").map(shown),
-            output: header(record, "output").map(|it| beginning(it, SHOWN_OUTPUT_BYTES)),
-            source_id: number(record, "topic.id"),
-            job_time: number(record, "timestamp").map(TimestampMs),
-        })
-    }
 }
 
 /// A batch with the letter for the job at an offset of a queue. `remark` ends the letter's message.

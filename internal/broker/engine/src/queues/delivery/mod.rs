@@ -56,11 +56,10 @@ pub(crate) use self::open_letters::count_letters_of;
 pub use self::{
     context::Delivery,
     default_topic::LetterTopic,
-    letter::{Letter, letter_json},
-    open_letters::{OpenLetters, count_open_letters},
-    resend::{LetterBound, LetterChoice, LetterPlace, Resend, ResendError},
+    open_letters::count_open_letters,
+    resend::{Resend, ResendError},
     routes::{Obstacle, Waiting},
-    scheduled::{ScheduleCall, ScheduleError},
+    scheduled::{ScheduleError, schedule_change},
 };
 pub use crate::metadata::internal_topics::RESEND_GROUP_PREFIX;
 use crate::{Watcher, records::BatchAppender};

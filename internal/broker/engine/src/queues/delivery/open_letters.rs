@@ -6,8 +6,8 @@ use std::{
     sync::Arc,
 };
 
-use ottla_records::{Record, TimestampMs};
-use serde::{Deserialize, Serialize};
+use ottla_operator::{Bound, OpenLetters};
+use ottla_records::Record;
 use tokio::{
     sync::OnceCell,
     time::{Instant, timeout_at},
@@ -15,41 +15,11 @@ use tokio::{
 
 use super::{
     context::{Delivery, Tally},
-    copies,
-    letter::Letter,
+    copies, letter,
     marks::Mark,
-    resend::{LetterBound, ResendError},
+    resend::ResendError,
 };
 use crate::{Topic, consumers::StoredGroups, topics::read::Isolation};
-
-/// The open letters of a queue in some partitions of its dead-letter topic. Its JSON passes between programs.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
-pub struct OpenLetters {
-    pub letters: u64,
-    /// How many partitions are counted to their end, and how many there are.
-    pub counted_partitions: usize,
-    pub partitions: usize,
-    /// The time of the newest letter.
-    #[serde(skip)]
-    pub(crate) newest: Option<TimestampMs>,
-    /// Whether a partition of this broker is not counted to its end.
-    #[serde(skip)]
-    pub(crate) is_partial: bool,
-}
-
-impl OpenLetters {
-    /// Adds the part of another broker.
-    pub fn add(&mut self, other: Self) {
-        self.letters = self.letters.saturating_add(other.letters);
-        self.counted_partitions = self.counted_partitions.saturating_add(other.counted_partitions);
-        self.partitions = self.partitions.max(other.partitions);
-    }
-
-    /// `None` unless all partitions are counted.
-    pub fn total(&self) -> Option<u64> {
-        (self.counted_partitions == self.partitions).then_some(self.letters)
-    }
-}
 
 /// The open letters of all queues that keep them, in the partitions that this broker leads. The coordinator of a queue
 /// adds the letters that wait because their topic cannot take them. It returns by the deadline.
@@ -117,7 +87,7 @@ impl Delivery {
         group: &Arc<str>,
         topic: &Topic,
         deadline: Instant,
-    ) -> (OpenLetters, Vec<LetterBound>) {
+    ) -> (OpenLetters, Vec<Bound>) {
         let mut count = OpenLetters { partitions: topic.partitions.len(), ..OpenLetters::default() };
         let led = Vec::from_iter(
             topic.partitions.iter().filter(|log| self.env.ownership.leads(log)).map(|log| log.bounds()),
@@ -158,7 +128,9 @@ impl Delivery {
             let group = group.clone();
             let open = mark.clone();
             let time = move |it: &Record<'_>| {
-                Some(Letter::parse(it, &group).filter(|it| open.is_open(it.offset))?.time)
+                letter::read(it, open.partition, &group)
+                    .filter(|it| open.is_open(it.offset))
+                    .map(|_| it.timestamp)
             };
             let request = copies::step(tally.next..mark.offsets.end, Isolation::Committed);
             let page = self.reader.read(&topic.partitions[mark.partition], request, time).await?;

@@ -14,22 +14,16 @@ use std::{
 
 use bytes::Bytes;
 use ottla_health::queues::group_names;
+use ottla_operator::{Letter, LetterChoice, LetterPlace};
 use ottla_records::{Record, TimestampMs};
 use ottla_security::Operation;
 use ottla_storage::{
     AppendError, Destination, Log, PendingRecord, QueueChange, ReadError, Route, RouteRow, StateStoreError,
 };
-use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{
-    context::Delivery,
-    copies,
-    default_topic::LetterTopic,
-    letter::{self, Letter},
-    marks::Mark,
-};
+use super::{context::Delivery, copies, default_topic::LetterTopic, letter, marks::Mark};
 use crate::{
     Followed, Topic, WriteError,
     groups::GroupError,
@@ -109,40 +103,12 @@ pub enum ResendError {
 /// Checks the user's permission for a topic. The error is the message for the user.
 type CheckTopic<'a> = &'a dyn Fn(Operation, &str) -> Result<(), String>;
 
-/// A partition of the dead-letter topic, and an offset in it.
-pub type LetterPlace = (usize, i64);
-/// The id of a partition's log, and the offset after the letters that a plan covers there. A topic that is created again has other ids.
-pub type LetterBound = (u64, i64);
-
 /// The letters of a request whose jobs cannot be sent.
 #[derive(Debug, Default)]
 pub struct Refused {
     count: usize,
     /// The first letter, with the reason.
     first: String,
-}
-
-/// Says which letters a request handles, and how. The default sends all again. Its JSON passes between programs.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub struct LetterChoice {
-    pub discards: bool,
-    /// The partitions and offsets in the dead-letter topic. `None` stands for all open letters.
-    pub letters: Option<Vec<LetterPlace>>,
-    /// Limits the request to the letters of a plan.
-    pub bounds: Option<Vec<LetterBound>>,
-    /// The other groups of a plan. The operator has confirmed that they get the jobs too.
-    #[serde(default)]
-    pub other_groups: BTreeSet<Option<String>>,
-}
-
-impl LetterChoice {
-    /// The permission on the group that a retry or a discard needs, and the words for the audit log.
-    pub fn permission_and_change(discards: bool) -> (Operation, &'static str) {
-        match discards {
-            true => (Operation::Delete, "discarded dead letters of a group"),
-            false => (Operation::Describe, "sent the dead letters of a group again"),
-        }
-    }
 }
 
 /// One request to send the dead letters of a group again, or to discard them.
@@ -214,7 +180,7 @@ impl Delivery {
         topic: &Topic,
         from: LetterPlace,
         max: usize,
-    ) -> Result<(Vec<(usize, Letter)>, Option<LetterPlace>), ResendError> {
+    ) -> Result<(Vec<Letter>, Option<LetterPlace>), ResendError> {
         let mut letters = Vec::new();
         let deadline = Instant::now() + LIST_TIMEOUT;
         for mut mark in self.marks(group, topic).await?.into_iter().filter(|it| it.partition >= from.0) {
@@ -231,7 +197,7 @@ impl Delivery {
                     Err(_) if !letters.is_empty() => return Ok((letters, next)),
                     page => page?,
                 };
-                letters.extend(page.items.into_iter().map(|(letter, _)| (mark.partition, letter)));
+                letters.extend(page.items.into_iter().map(|(letter, _)| letter));
                 mark.advance(page.next.0);
             }
         }
@@ -284,7 +250,7 @@ impl Delivery {
         let group = group.to_owned();
         let open = mark.clone();
         let parse = move |record: &Record<'_>| {
-            let letter = Letter::parse(record, &group).filter(|it| open.is_open(it.offset))?;
+            let letter = letter::read(record, open.partition, &group).filter(|it| open.is_open(it.offset))?;
             let copy = copy_time.filter(|_| letter.has_copy).map(|time| letter::copied_job(record, time));
             Some((letter, copy))
         };
@@ -303,7 +269,8 @@ impl Delivery {
         source: &Progress,
         followed: &mut Followed,
     ) -> Result<Option<Bytes>, ResendError> {
-        let Letter { source_partition: partition, source_offset: offset, time, .. } = *letter;
+        let (partition, offset, time) =
+            (letter.source.partition, letter.source.offset, TimestampMs(letter.time));
         let lacking = followed.reach(&self.env.ownership, &source.topic, &[partition], LEADER_TIMEOUT).await;
         let log = &source.topic.partitions[partition];
         let now = self.env.clock.wall();
@@ -477,12 +444,12 @@ impl Resend<'_> {
     ) -> Result<Option<(Destination, Bytes)>, ResendError> {
         let Some(source) = self.source_of(letter) else { return Ok(None) };
         let partitions = source.topic.partitions.len();
-        if job.is_none() && letter.source_partition < partitions {
+        if job.is_none() && letter.source.partition < partitions {
             job = self.delivery.original(letter, source, followed).await?;
         }
         let Some(job) = job else { return Ok(None) };
         // The topic may have been created again with fewer partitions.
-        let partition = (letter.source_partition % partitions) as i32;
+        let partition = (letter.source.partition % partitions) as i32;
         self.delivery.writer.prepare(&source.topic, partition, &job, Origin::Resent).await?;
         Ok(Some((Destination::Scheduled { topic: source.topic.name.clone(), partition }, job)))
     }
@@ -551,6 +518,6 @@ impl Resend<'_> {
 
     /// `None` if the group does not read the letter's source, or if that topic is read-only.
     fn source_of(&self, letter: &Letter) -> Option<&Progress> {
-        self.sources.get(&*letter.source_topic).filter(|it| !it.topic.is_view() && !it.topic.is_internal)
+        self.sources.get(&*letter.source.topic).filter(|it| !it.topic.is_view() && !it.topic.is_internal)
     }
 }

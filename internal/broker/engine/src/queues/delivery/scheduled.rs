@@ -6,10 +6,9 @@ use std::{collections::BTreeMap, time::Duration};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
+use ottla_operator::{Cancelled, ScheduleCall, ScheduledPage, ScheduledRecord};
 use ottla_records::{Record, RecordBatch, TimestampMs};
-use ottla_security::Operation;
 use ottla_storage::{Destination, PendingRecord, QueueChange, Route, RouteSummary, StateStoreError};
-use serde::Deserialize;
 use serde_json::{Value, json};
 use thiserror::Error;
 use tokio::{
@@ -37,23 +36,6 @@ const SHOWN_BYTES: usize = 256;
 /// The step of a list without a key, which needs only the first records of each route.
 const SHORT_STEP_BYTES: usize = 16 << 10;
 
-/// Its JSON is a part of the protocol between the command line and the broker.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-pub struct ScheduleCall {
-    /// Otherwise it lists the records.
-    pub cancels: bool,
-    /// The topic with the schedule. It need not exist any more.
-    pub topic: String,
-    pub key: Option<String>,
-    pub key_base64: Option<String>,
-    /// A cancellation without a key needs this, so that a forgotten key cancels nothing.
-    pub all: bool,
-    /// The field `next` of the answer before.
-    pub after: Option<String>,
-    pub limit: Option<usize>,
-}
-
 #[derive(Debug, Error)]
 pub enum ScheduleError {
     #[error("{0}")]
@@ -70,52 +52,45 @@ pub enum ScheduleError {
     Store(#[from] StateStoreError),
 }
 
-impl ScheduleCall {
-    /// The permission that it needs on the topic.
-    pub fn operation(&self) -> Operation {
-        if self.cancels { Operation::Delete } else { Operation::Read }
-    }
-
-    /// Its line in the audit log. `None` if it only reads, or was refused.
-    pub fn change(&self, outcome: &Result<Value, ScheduleError>) -> Option<&'static str> {
-        self.cancels.then_some(match outcome {
-            Ok(_) if self.all => "cancelled all scheduled records",
-            Ok(_) => "cancelled the scheduled records of a key",
-            Err(ScheduleError::Invalid(_) | ScheduleError::NoSchedule(_) | ScheduleError::Protected(_)) => {
-                return None;
-            }
-            Err(_) => "may have cancelled some scheduled records",
-        })
-    }
-
-    fn key(&self) -> Result<Option<Bytes>, ScheduleError> {
-        match (&self.key, &self.key_base64, self.all) {
-            (Some(text), None, false) => Ok(Some(text.clone().into())),
-            (None, Some(text), false) => {
-                STANDARD.decode(text).map(|it| Some(it.into())).map_err(|_| "the key is not valid Base64")
-            }
-            (None, None, all) if all || !self.cancels => Ok(None),
-            _ => Err("give exactly one of key, key_base64 and all=true"),
+/// The line of a call in the audit log. `None` if it only reads, or was refused.
+pub fn schedule_change(call: &ScheduleCall, outcome: &Result<Value, ScheduleError>) -> Option<&'static str> {
+    call.cancels.then_some(match outcome {
+        Ok(_) if call.all => "cancelled all scheduled records",
+        Ok(_) => "cancelled the scheduled records of a key",
+        Err(ScheduleError::Invalid(_) | ScheduleError::NoSchedule(_) | ScheduleError::Protected(_)) => {
+            return None;
         }
-        .map_err(|why| ScheduleError::Invalid(why.into()))
-    }
+        Err(_) => "may have cancelled some scheduled records",
+    })
+}
 
-    fn cursor(&self) -> Result<Option<Cursor>, ScheduleError> {
-        let parse = |text: &str| {
-            let (due, number) = text.split_once('_')?;
-            Some((TimestampMs(due.parse().ok()?), number.parse().ok()?))
-        };
-        let invalid = || ScheduleError::Invalid("after must be the field next of an earlier answer".into());
-        self.after.as_deref().map(|it| parse(it).ok_or_else(invalid)).transpose()
+fn key_of(call: &ScheduleCall) -> Result<Option<Bytes>, ScheduleError> {
+    match (&call.key, &call.key_base64, call.all) {
+        (Some(text), None, false) => Ok(Some(text.clone().into())),
+        (None, Some(text), false) => {
+            STANDARD.decode(text).map(|it| Some(it.into())).map_err(|_| "the key is not valid Base64")
+        }
+        (None, None, all) if all || !call.cancels => Ok(None),
+        _ => Err("give exactly one of key, key_base64 and all=true"),
     }
+    .map_err(|why| ScheduleError::Invalid(why.into()))
+}
+
+fn cursor_of(call: &ScheduleCall) -> Result<Option<Cursor>, ScheduleError> {
+    let parse = |text: &str| {
+        let (due, number) = text.split_once('_')?;
+        Some((TimestampMs(due.parse().ok()?), number.parse().ok()?))
+    };
+    let invalid = || ScheduleError::Invalid("after must be the field next of an earlier answer".into());
+    call.after.as_deref().map(|it| parse(it).ok_or_else(invalid)).transpose()
 }
 
 impl Delivery {
     /// The caller must check the call's [permission](ScheduleCall::operation).
     pub async fn answer_schedule_call(&self, call: &ScheduleCall) -> Result<Value, ScheduleError> {
         let source = &*call.topic;
-        let key = call.key()?;
-        let after = call.cursor()?;
+        let key = key_of(call)?;
+        let after = cursor_of(call)?;
         let limit = call.limit.unwrap_or(PAGE.0);
         if !(1..=PAGE.1).contains(&limit) {
             return Err(ScheduleError::Invalid(format!("the limit must be from 1 to {}", PAGE.1)));
@@ -140,8 +115,8 @@ impl Delivery {
         let mut scan = Scan::new(self.routes_from(source).await?, after);
         if !call.cancels {
             let mut page = self.list(&mut scan, key.as_ref(), limit).await?;
-            page["incomplete"] = copied.and(self.check_settled(&scan)).err().map(|it| it.to_string()).into();
-            return Ok(page);
+            page.incomplete = copied.and(self.check_settled(&scan)).err().map(|it| it.to_string());
+            return Ok(json!(page));
         }
         let next = match &key {
             Some(key) => self.cancel_key(&mut scan, key, &mut cancelled).await,
@@ -149,7 +124,7 @@ impl Delivery {
         };
         self.waiting.changed.notify_one();
         match (next, copied.and(self.check_settled(&scan))) {
-            (Ok(next), Ok(())) => Ok(json!({ "cancelled": cancelled, "next": next.map(cursor_text) })),
+            (Ok(next), Ok(())) => Ok(json!(Cancelled { cancelled, next: next.map(cursor_text) })),
             (Err(why), _) => Err(ScheduleError::Unfinished { why: why.to_string(), cancelled }),
             (_, Err(why)) => Err(ScheduleError::Unfinished { why: why.to_string(), cancelled }),
         }
@@ -181,13 +156,18 @@ impl Delivery {
         }
     }
 
-    async fn list(&self, scan: &mut Scan, key: Option<&Bytes>, limit: usize) -> Result<Value, ScheduleError> {
+    async fn list(
+        &self,
+        scan: &mut Scan,
+        key: Option<&Bytes>,
+        limit: usize,
+    ) -> Result<ScheduledPage, ScheduleError> {
         let _turn = turn(&self.waiting.listing).await?;
-        let mut items = BTreeMap::<Cursor, Value>::new();
+        let mut items = BTreeMap::<Cursor, ScheduledRecord>::new();
         let deadline = Instant::now() + SEARCH_TIMEOUT;
         let bytes = if key.is_some() { STEP_BYTES } else { SHORT_STEP_BYTES };
         // One item more than the limit shows that another page follows.
-        let has_space = |items: &BTreeMap<Cursor, Value>, at: Cursor| {
+        let has_space = |items: &BTreeMap<Cursor, ScheduledRecord>, at: Cursor| {
             items.len() <= limit || items.last_key_value().is_some_and(|(last, _)| at < *last)
         };
         while let Some((summary, cursor)) = scan.route().zip(scan.cursor())
@@ -209,9 +189,8 @@ impl Delivery {
         let next = last.into_iter().chain(scan.cursor()).min();
         items.retain(|at, _| next.is_none_or(|next| *at <= next));
         let waiting: u64 = scan.routes.iter().map(|it| it.records).sum();
-        let mut page = json!({ "waiting": waiting, "next": next.map(cursor_text) });
-        page["items"] = items.into_values().collect();
-        Ok(page)
+        let items = items.into_values().collect();
+        Ok(ScheduledPage { items, waiting, incomplete: None, next: next.map(cursor_text) })
     }
 
     /// Returns the cursor if the time has run out.
@@ -260,22 +239,22 @@ impl Delivery {
         Ok(())
     }
 
-    fn describe(&self, route: &Route, pending: &PendingRecord) -> Value {
+    fn describe(&self, route: &Route, pending: &PendingRecord) -> ScheduledRecord {
         let partition = match &route.destination {
             Destination::Scheduled { topic, partition } => {
                 self.catalog.topics().named(topic).map(|it| partition % it.partitions.len() as i32)
             }
             _ => None,
         };
-        let mut item = json!({ "due": pending.due.0, "target": route.topic(), "partition": partition });
         let shown = |bytes: &[u8]| bytes[..bytes.len().min(SHOWN_BYTES)].to_vec();
         let [key, value] = open(pending, |it| [it.key, it.value].map(|it| it.map(shown))).unwrap_or_default();
-        (item["key"], item["key_base64"]) = match key.map(String::from_utf8).transpose() {
-            Ok(text) => (text.into(), Value::Null),
-            Err(error) => (Value::Null, STANDARD.encode(error.as_bytes()).into()),
+        let (key, key_base64) = match key.map(String::from_utf8).transpose() {
+            Ok(text) => (text, None),
+            Err(error) => (None, Some(STANDARD.encode(error.as_bytes()))),
         };
-        item["preview"] = value.as_deref().map(String::from_utf8_lossy).into();
-        item
+        let preview = value.map(|it| String::from_utf8_lossy(&it).into_owned());
+        let target = route.topic().cloned();
+        ScheduledRecord { due: pending.due.0, target, partition, key, key_base64, preview }
     }
 }
 

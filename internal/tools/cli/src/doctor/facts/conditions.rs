@@ -5,6 +5,7 @@ use ottla_client::{
     Admin, ErrorKind,
     admin::{ConfigDescription, ConfigResource},
 };
+use ottla_operator::OperatorCall;
 use serde::Deserialize;
 
 use super::Partial;
@@ -77,7 +78,7 @@ pub async fn ask(admin: &Admin, brokers: Vec<i32>, reached: &[i32]) -> Vec<(i32,
         if !reached.contains(&id) {
             return (id, Outcome::Failed("it does not answer".into()));
         }
-        let outcome = match admin.operate(id, r#""conditions""#.into()).await {
+        let outcome = match operator::send(admin, id, &OperatorCall::Conditions).await {
             Ok(Some(answer)) => match operator::read(&answer) {
                 Ok(conditions) => Outcome::Answered(conditions),
                 Err(failure) => Outcome::Failed(failure.message),

@@ -18,6 +18,7 @@ use ottla_client::{
         LogDirDescription, QuorumDescription, TopicDescription,
     },
 };
+use ottla_operator::OperatorCall;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 
@@ -215,10 +216,9 @@ impl<T> Partial<T> {
 
 impl<T: DeserializeOwned> Partial<(i32, T)> {
     /// Sends one of Ottla's own calls to each broker. `noun` names the answer in messages.
-    async fn of_brokers(admin: &Admin, mut ids: Vec<i32>, call: &str, noun: &str) -> Self {
+    async fn of_brokers(admin: &Admin, mut ids: Vec<i32>, call: OperatorCall, noun: &str) -> Self {
         ids.sort();
         let mut all = Self::unknown(Vec::new());
-        let call = serde_json::Value::from(call);
         let answers =
             futures_util::future::join_all(ids.iter().map(|id| operator::call(admin, *id, &call))).await;
         for (id, answer) in ids.into_iter().zip(answers) {

@@ -4,6 +4,7 @@ use ottla_client::{
     Admin,
     admin::{ConfigDescription, ConfigResource},
 };
+use ottla_operator::OperatorCall;
 
 use super::{Partial, text};
 
@@ -19,5 +20,5 @@ pub async fn routes(
     if ids.len() < 2 {
         return Partial::unknown(Vec::new());
     }
-    Partial::of_brokers(admin, ids, "mqtt_routes", "routes").await
+    Partial::of_brokers(admin, ids, OperatorCall::MqttRoutes, "routes").await
 }

@@ -7,7 +7,6 @@ use ottla_client::{
     Admin, ErrorKind,
     admin::{ConfigDescription, ConfigResource},
 };
-use serde_json::{Value, json};
 
 use super::{Group, Partial, conditions::Conditions, text};
 use crate::operator;
@@ -68,9 +67,8 @@ pub async fn with_http_workers(
 ) -> Vec<String> {
     let Some((broker, _)) = conditions.first() else { return Vec::new() };
     let ask = async |group: &Group| {
-        let answer: Value =
-            operator::call(admin, *broker, &json!({ "describe_queue": group.id })).await.ok()?;
-        (answer["has_http_workers"] == true).then(|| group.id.clone())
+        let answer = operator::describe_queue(admin, &mut [*broker], &group.id).await.ok()??;
+        answer.has_http_workers.then(|| group.id.clone())
     };
     join_all(groups.iter().filter(|it| it.members == 0 && it.lag() > 0).map(ask))
         .await

@@ -19,7 +19,6 @@ use std::{
 
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use ottla_client::{Admin, Error, ErrorKind, ShareConsumer, consumer::ShareRecord};
-use serde_json::Value;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 pub use self::flags::Flags;
@@ -352,20 +351,19 @@ impl Handler<'_> {
 /// Fails for a paused queue, because its jobs can wait for ever.
 async fn has_jobs_in_backoff(admin: &Admin, queue: &str) -> Result<bool> {
     let mut brokers = operator::brokers(admin).await?;
-    let description: Value = operator::describe_queue(admin, &mut brokers, queue).await?.unwrap_or_default();
+    let description = operator::describe_queue(admin, &mut brokers, queue).await?.unwrap_or_default();
     // A job whose back-off has just ended needs time to arrive.
     sleep(FIRST_FETCH).await;
-    if description["is_paused_by_operator"] == true {
+    if description.is_paused_by_operator {
         return Err(
             Failure::other(format!("queue {queue} is paused")).hint("`ottla queue resume` ends that.")
         );
-    } else if description["is_paused"] == true {
+    } else if description.is_paused {
         return Err(Failure::other(format!(
             "queue {queue} has paused its retries, because all recent jobs have failed"
         )));
     }
-    let mut partitions = description["partitions"].as_array().into_iter().flatten();
-    Ok(partitions.any(|it| it["in_backoff"].as_i64() > Some(0)))
+    Ok(description.partitions.iter().any(|it| it.in_backoff > Some(0)))
 }
 
 async fn receive(consumer: &mut ShareConsumer, fetches: bool) -> Result<Option<ShareRecord>, Error> {
