@@ -109,46 +109,42 @@ impl Operator {
         while let Some(PeerCall { body, answer, .. }) = calls.recv().await {
             let operator = self.clone();
             tokio::spawn(async move {
-                if let Some(group) = body.strip_prefix(PROGRESS_CALL) {
-                    let _ = answer.send(operator.condition_checks.queues.answer_progress(group).await);
-                } else if let Some(question) = body.strip_prefix(ISOLATION_CALL) {
-                    let _ = answer.send(operator.condition_checks.queues.answer_isolation(question));
-                } else if let Some(question) = body.strip_prefix(RIVALS_CALL) {
-                    let _ = answer.send(operator.condition_checks.queues.answer_rivals(question));
-                } else if let Some(positions) = body.strip_prefix(HOLD_CALL) {
-                    operator.condition_checks.queues.hold_for_peer(positions);
-                    let _ = answer.send(Bytes::new());
-                } else if let Some(request) = body.strip_prefix(WATCH_CALL) {
-                    let starts = &operator.env.consumer_watch.starts;
-                    let now = operator.env.clock.monotonic();
-                    let _ = answer.send(starts.watch_for_peer(request, now).into());
-                } else if let Some(news) = body.strip_prefix(NEWS_CALL) {
-                    operator.env.consumer_watch.outbox.add_from_peer(news, &operator.env.ownership);
-                    let _ = answer.send(Bytes::new());
-                } else if let Some(reads) = body.strip_prefix(READS_CALL) {
-                    follower_reads::note_for_peer(&operator.env, reads);
-                    let _ = answer.send(Bytes::new());
-                } else if let Some(creator) = body.strip_prefix(CREATOR_CALL) {
-                    operator
-                        .env
-                        .consumer_watch
-                        .creators
-                        .add_for_peer(creator, operator.env.clock.monotonic());
-                    let _ = answer.send(Bytes::new());
-                } else if let Some(starts) = body.strip_prefix(LOSSES_CALL) {
-                    follower_reads::count_losses_for_peer(&operator.env, starts).await;
-                    let _ = answer.send(Bytes::new());
-                } else if let Some(join) = body.strip_prefix(JOIN_CALL) {
-                    let _ = answer.send(operator.condition_checks.transactions.answer_join(join).await);
-                } else if body == AWAITS_GROUPS || body == PROTECTS_LETTERS || body == ENDS_LOGINS {
-                    let _ = answer.send(Bytes::new());
-                } else if body != CATCH_UP {
-                    let _ = answer.send(operator.answer_passed_call(&body).await);
-                } else if operator.controller.catch_up().await.is_ok() {
-                    let _ = answer.send(Bytes::new());
+                if let Some(body) = operator.answer_peer(body).await {
+                    let _ = answer.send(body);
                 }
             });
         }
+    }
+
+    /// `None` leaves the call unanswered.
+    async fn answer_peer(&self, body: Bytes) -> Option<Bytes> {
+        let (env, queues) = (&self.env, &self.condition_checks.queues);
+        if let Some(group) = body.strip_prefix(PROGRESS_CALL) {
+            return Some(queues.answer_progress(group).await);
+        } else if let Some(question) = body.strip_prefix(ISOLATION_CALL) {
+            return Some(queues.answer_isolation(question));
+        } else if let Some(question) = body.strip_prefix(RIVALS_CALL) {
+            return Some(queues.answer_rivals(question));
+        } else if let Some(request) = body.strip_prefix(WATCH_CALL) {
+            return Some(env.consumer_watch.starts.watch_for_peer(request, env.clock.monotonic()).into());
+        } else if let Some(join) = body.strip_prefix(JOIN_CALL) {
+            return Some(self.condition_checks.transactions.answer_join(join).await);
+        } else if let Some(positions) = body.strip_prefix(HOLD_CALL) {
+            queues.hold_for_peer(positions);
+        } else if let Some(news) = body.strip_prefix(NEWS_CALL) {
+            env.consumer_watch.outbox.add_from_peer(news, &env.ownership);
+        } else if let Some(reads) = body.strip_prefix(READS_CALL) {
+            follower_reads::note_for_peer(env, reads);
+        } else if let Some(creator) = body.strip_prefix(CREATOR_CALL) {
+            env.consumer_watch.creators.add_for_peer(creator, env.clock.monotonic());
+        } else if let Some(starts) = body.strip_prefix(LOSSES_CALL) {
+            follower_reads::count_losses_for_peer(env, starts).await;
+        } else if body == CATCH_UP {
+            self.controller.catch_up().await.ok()?;
+        } else if body != AWAITS_GROUPS && body != PROTECTS_LETTERS && body != ENDS_LOGINS {
+            return Some(self.answer_passed_call(&body).await);
+        }
+        Some(Bytes::new())
     }
 
     /// Answers a call that another broker has passed on. That broker has checked the permissions.
