@@ -159,11 +159,12 @@ pub const FAILURE_PAUSE_MAX: Duration = Duration::from_secs(90);
 /// The command of each cause that a larger budget fixes. The broker's table of conditions fills in a size that fits the host.
 pub const LARGER_BUDGET: Option<Command> = Command::local("ottla serve --memory SIZE");
 
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
 pub enum Severity {
     /// A healthy broker can have it too. It causes no alert, and leaves doctor's exit code at 0.
     Note,
     /// The broker works, but something is at risk.
+    #[default]
     Warning,
     /// Something does not work.
     Problem,

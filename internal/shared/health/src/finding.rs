@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use crate::cause::{Cause, Severity};
 
 /// One case of a fault. Its texts are owned, because another broker may have supplied them.
-#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, Deserialize, PartialEq, Serialize)]
 #[serde(default)]
 pub struct Finding {
     pub code: String,
@@ -63,31 +63,6 @@ impl Finding {
     /// How many of its folded cases have no fingerprint.
     pub fn unidentified(&self) -> usize {
         self.folded.saturating_sub(self.fingerprints.len())
-    }
-}
-
-/// A warning without texts.
-impl Default for Finding {
-    fn default() -> Self {
-        let (code, what, why, fix, subject, detail, command) = Default::default();
-        let (expires, broker, folded, fingerprints, size, run) = Default::default();
-        let severity = Severity::Warning;
-        Self {
-            code,
-            severity,
-            expires,
-            what,
-            why,
-            fix,
-            subject,
-            detail,
-            command,
-            broker,
-            folded,
-            fingerprints,
-            size,
-            run,
-        }
     }
 }
 
