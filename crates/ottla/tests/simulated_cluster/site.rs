@@ -97,7 +97,7 @@ impl Member {
     pub fn lag(&self) -> Runtime {
         // Changes of topics take turns, and nothing runs this one.
         let idle = new_runtime();
-        drop(idle.block_on(self.kafka.broker().controller().begin_creating(Vec::new())));
+        drop(idle.block_on(self.kafka.broker().controller().begin_creating_as(None, Vec::new())));
         idle
     }
 

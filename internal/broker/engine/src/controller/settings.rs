@@ -35,7 +35,8 @@ enum Owner {
     ClientMetrics(Arc<str>),
 }
 
-/// [`Controller::alter_topic_as`] for a client. The log names it if the changes delete records.
+/// [`Controller::alter_topic`] for a client. The log names it if the changes delete records. `user` owns the schedule if the changes
+/// set it up.
 pub async fn alter_topic(
     controller: &Arc<Controller>,
     requester: Requester,
@@ -73,18 +74,7 @@ impl Controller {
         changes: SettingChanges,
         validate_only: bool,
     ) -> Result<(), AlterError> {
-        self.alter_topic_as(None, topic, changes, validate_only).await
-    }
-
-    /// The same for a user, who owns the schedule if the changes set it up.
-    pub async fn alter_topic_as(
-        self: &Arc<Self>,
-        user: Option<RouteOwner>,
-        topic: &str,
-        changes: SettingChanges,
-        validate_only: bool,
-    ) -> Result<(), AlterError> {
-        alter_topic(self, Requester::program(), user, topic, changes, validate_only).await
+        alter_topic(self, Requester::program(), None, topic, changes, validate_only).await
     }
 
     /// Changes settings of the broker, like [`alter_topic`](Self::alter_topic).

@@ -59,7 +59,7 @@ impl Controller {
     /// Creates a topic. Clients can write to it when this returns. Once the topic's row is being written, the
     /// creation completes even if the caller is dropped.
     pub async fn create(self: &Arc<Self>, request: TopicRequest) -> Result<Arc<Topic>, CreateError> {
-        self.begin_creating(vec![request]).await.outcomes().await.remove(0)
+        self.begin_creating_as(None, vec![request]).await.outcomes().await.remove(0)
     }
 
     /// The topic with this name. It is created with default settings if it does not exist. If it replaces a topic that an undelete can
@@ -97,12 +97,7 @@ impl Controller {
         }
     }
 
-    /// Waits for earlier changes to topics, and begins to [create](Self::create) these.
-    pub async fn begin_creating(self: &Arc<Self>, requests: Vec<TopicRequest>) -> TopicBatch<CreateError> {
-        self.begin_creating_as(None, requests).await
-    }
-
-    /// The same for a user, who owns the schedules of the new topics.
+    /// Waits for earlier changes to topics, and begins to [create](Self::create) these. `user` owns their schedules.
     pub async fn begin_creating_as(
         self: &Arc<Self>,
         user: Option<RouteOwner>,
@@ -192,16 +187,11 @@ impl Controller {
     /// committed offsets are deleted. Once the topic's row is being marked, the deletion completes even if
     /// the caller is dropped.
     pub async fn delete(self: &Arc<Self>, id: TopicId) -> Result<(), DeleteError> {
-        self.begin_deleting(vec![id]).await.outcomes().await.remove(0).map(drop)
-    }
-
-    /// Waits for earlier changes to topics, and begins to [delete](Self::delete) these.
-    pub async fn begin_deleting(self: &Arc<Self>, ids: Vec<TopicId>) -> TopicBatch<DeleteError> {
-        begin_deleting_topics(self, Requester::program(), ids).await
+        begin_deleting_topics(self, Requester::program(), vec![id]).await.outcomes().await.remove(0).map(drop)
     }
 }
 
-/// [`Controller::begin_deleting`] for a client, whom the log names.
+/// Waits for earlier changes to topics, and begins to [delete](Controller::delete) these. The log names the requester.
 pub async fn begin_deleting_topics(
     controller: &Arc<Controller>,
     requester: Requester,

@@ -4,14 +4,14 @@ use ottla_records::TimestampMs;
 use ottla_storage::{Destination, PendingRecord, QueueChange, Route};
 
 use super::{broker, request, restart};
-use crate::{Broker, RouteOwner, settings::SettingChanges};
+use crate::{Broker, Requester, RouteOwner, alter_topic, settings::SettingChanges};
 
 /// The owner is old enough to be deleted.
 async fn schedule(broker: &Arc<Broker>, user: Option<&str>, target: &str) -> bool {
     let since = TimestampMs(broker.env().clock.wall().0 - 3_600_000);
     let user = user.map(|it| RouteOwner { principal: it.into(), host: "::1".into(), since });
     let changes = SettingChanges::All(vec![("schedule.target".into(), Some(target.into()))]);
-    broker.controller().alter_topic_as(user, "later", changes, false).await.is_ok()
+    alter_topic(broker.controller(), Requester::program(), user, "later", changes, false).await.is_ok()
 }
 
 fn owners(broker: &Broker) -> Vec<String> {

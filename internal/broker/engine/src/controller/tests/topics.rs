@@ -85,7 +85,7 @@ async fn the_total_number_of_partitions_is_limited() {
 #[tokio::test]
 async fn earlier_topics_of_a_batch_count_against_the_limit() {
     let requests = vec![request("a", 2), request("b", PARTITIONS_MAX as i32 - 1), request("c", 1)];
-    let outcomes = broker(&[]).await.controller().begin_creating(requests).await.outcomes().await;
+    let outcomes = broker(&[]).await.controller().begin_creating_as(None, requests).await.outcomes().await;
     assert!(matches!(outcomes[..], [Ok(_), Err(CreateError::Partitions(_)), Ok(_)]), "{outcomes:?}");
 }
 
