@@ -9,11 +9,7 @@ use crate::{consumers::StoredGroups, groups::share_rows};
 
 impl Queues {
     /// Covers the partitions that this broker leads. Returns `false` if it may have missed a row.
-    pub(crate) async fn open_with_dead_records(&self) -> bool {
-        self.try_all_rows().await.unwrap_or(false)
-    }
-
-    async fn try_all_rows(&self) -> Result<bool, StateStoreError> {
+    pub(crate) async fn open_with_dead_records(&self) -> Result<bool, StateStoreError> {
         let store = self.context.env.storage.groups();
         if store.shared_topics().await?.is_empty() {
             return Ok(true);

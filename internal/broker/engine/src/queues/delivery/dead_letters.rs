@@ -70,7 +70,7 @@ impl Delivery {
         let mut shards = ShardWatch::new(ownership);
         loop {
             // If the store or the memory keeps failing, other conditions say so.
-            while !self.queues.open_with_dead_records().await {
+            while !self.queues.open_with_dead_records().await.unwrap_or(false) {
                 sleep(PAUSE).await;
             }
             sleep(PAUSE).await;
