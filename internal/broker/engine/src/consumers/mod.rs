@@ -7,7 +7,7 @@
 //! | `history` | the stored losses, faults and usual pauses of groups |
 //! | `review_state` | how far the reviews have counted losses, and the requests for the next one |
 //! | `reader_holds` | the records that retention must keep for groups |
-//! | `stored_groups` | walks through all groups in the store |
+//! | `stored_groups` | walks through all groups in the store, and through the offsets of one |
 
 pub(crate) mod fetch_positions;
 pub(crate) mod history;
@@ -17,4 +17,4 @@ pub mod start_positions;
 mod stored_groups;
 
 pub use self::history::note_offline_deletion;
-pub(crate) use self::stored_groups::StoredGroups;
+pub(crate) use self::stored_groups::{StoredGroups, visit_offsets};

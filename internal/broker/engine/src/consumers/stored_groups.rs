@@ -1,12 +1,14 @@
-//! Walks through the groups in the store, in the order of their ids. Only one page of them is in memory at a time.
+//! Walks through the groups in the store, in the order of their ids, and through the offsets of a group. Only one page is in memory at a time.
 
 use std::{sync::Arc, vec};
 
 use ottla_records::TopicId;
-use ottla_storage::{GroupKind, GroupListing, GroupStore, StateStoreError};
+use ottla_storage::{GroupKind, GroupListing, GroupStore, OffsetRow, StateStoreError};
 
 /// The length of a page in a walk through the share groups.
 const SHARE_PAGE: usize = 100;
+/// How many offsets are read at a time.
+const OFFSET_PAGE: usize = 1000;
 
 /// A walk takes either single groups or whole pages. An id can have 32 KiB, so choose `page_len` with care.
 pub(crate) struct StoredGroups<'a> {
@@ -52,5 +54,22 @@ impl<'a> StoredGroups<'a> {
         self.last_listed = Some(last.id.clone());
         page.retain(|it| self.kind.is_none() || it.kind == self.kind);
         Ok(Some(page))
+    }
+}
+
+/// Passes all offsets of a group to `visit`, page by page. Those of a topic follow each other.
+pub(crate) async fn visit_offsets(
+    store: &dyn GroupStore,
+    group: &str,
+    mut visit: impl FnMut(Vec<OffsetRow>),
+) -> Result<(), StateStoreError> {
+    let mut from = None;
+    loop {
+        let page = store.read_offset_page(group, from, OFFSET_PAGE).await?;
+        visit(page.rows);
+        from = page.next;
+        if from.is_none() {
+            return Ok(());
+        }
     }
 }

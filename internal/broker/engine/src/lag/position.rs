@@ -12,10 +12,10 @@ use ottla_storage::{
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{Broker, Topic, Topics, groups::GroupError, queues::Progress, topics::read::look_up_all};
-
-/// How many offsets are read from the store at a time.
-const PAGE: usize = 1000;
+use crate::{
+    Broker, Topic, Topics, consumers::visit_offsets, groups::GroupError, queues::Progress,
+    topics::read::look_up_all,
+};
 
 /// How many batches are read to find an unread record. Transactions leave markers, and a repair leaves empty batches too.
 const SEARCHED_BATCHES_MAX: usize = 16;
@@ -157,16 +157,12 @@ pub async fn positions(
             .collect());
     }
     let mut positions = Vec::new();
-    let mut from = None;
-    loop {
-        let page = broker.storage().groups().read_offset_page(group, from, PAGE).await?;
+    let add = |page: Vec<OffsetRow>| {
         let topics = broker.topics();
-        positions.extend(page.rows.iter().filter_map(|row| Position::of(broker, row, &topics)));
-        from = page.next;
-        if from.is_none() {
-            return Ok(positions);
-        }
-    }
+        positions.extend(page.iter().filter_map(|row| Position::of(broker, row, &topics)));
+    };
+    visit_offsets(broker.storage().groups(), group, add).await?;
+    Ok(positions)
 }
 
 /// The age of the oldest unread record in milliseconds, or 0. `None` if it is unknown, or was not found by the deadline.

@@ -21,6 +21,7 @@ use crate::{
     consumers::{
         StoredGroups,
         history::{Change, Deletion, Loss, LossCause},
+        visit_offsets,
     },
     metadata::internal_topics::RESEND_GROUP_PREFIX,
     quoted,
@@ -353,19 +354,9 @@ async fn count_in_doomed(env: &Env, doomed: &[Arc<Topic>]) -> Result<(), StateSt
 /// All offsets of a group, with at most one character of their metadata. Those of a topic follow each other.
 pub(crate) async fn offsets_of(env: &Env, group: &str) -> Result<Vec<OffsetRow>, StateStoreError> {
     let mut rows = Vec::new();
-    let mut from = None;
-    loop {
-        let page = env.storage.groups().read_offset_page(group, from, 1000).await?;
-        rows.extend(
-            page.rows
-                .into_iter()
-                .map(|row| OffsetRow { metadata: row.metadata.chars().take(1).collect(), ..row }),
-        );
-        from = page.next;
-        if from.is_none() {
-            return Ok(rows);
-        }
-    }
+    let shorten = |row: OffsetRow| OffsetRow { metadata: row.metadata.chars().take(1).collect(), ..row };
+    visit_offsets(env.storage.groups(), group, |page| rows.extend(page.into_iter().map(shorten))).await?;
+    Ok(rows)
 }
 
 async fn positions_in(

@@ -12,7 +12,7 @@ use ottla_storage::{
     gaps::{StoredGaps, gap_batches, gaps_of, restore_gap, set_gaps},
 };
 
-use crate::{Env, Topics};
+use crate::{Env, Topics, consumers::visit_offsets};
 
 /// The group in which `ottla mirror` commits the end of each copy.
 const MIRROR_GROUP: &str = "ottla-mirror";
@@ -21,8 +21,6 @@ const MIRROR_RUNNING: &str = " running";
 const MIRROR_STOPPED: &str = " stopped";
 /// A running mirror renews its commits every ten minutes.
 const MIRROR_PAUSE_MS_MAX: i64 = 900_000;
-/// How many commits are read at a time.
-const COMMIT_PAGE: usize = 1000;
 
 /// A restore that may have lost records.
 #[derive(Clone, Copy, Debug)]
@@ -60,15 +58,9 @@ async fn mirrored_at(
         log.is_some_and(|log| shows_running_mirror(commit, log.bounds().high_watermark, time))
     };
     let mut partitions = HashSet::new();
-    let mut from = None;
-    loop {
-        let page = env.storage.groups().read_offset_page(MIRROR_GROUP, from, COMMIT_PAGE).await?;
-        partitions.extend(page.rows.iter().filter(is_copying).map(|it| it.key));
-        from = page.next;
-        if from.is_none() {
-            return Ok(partitions);
-        }
-    }
+    let add = |page: Vec<OffsetRow>| partitions.extend(page.iter().filter(is_copying).map(|it| it.key));
+    visit_offsets(env.storage.groups(), MIRROR_GROUP, add).await?;
+    Ok(partitions)
 }
 
 /// `end` is the end of the commit's log at that `time`.
