@@ -27,11 +27,7 @@ const NEW_LETTER_MS: i64 = 25 * 3_600_000;
 
 pub(super) fn measure(checks: &ConditionChecks) {
     let stalled = |(group, partitions): (Arc<str>, usize)| {
-        let name = if suggested_commands::is_safe(&group) {
-            suggested_commands::quoted(&group)
-        } else {
-            "GROUP".into()
-        };
+        let name = quoted_or_placeholder(&group);
         let words = format!("ottla config set --group={name} share.retry.backoff.ms=MILLISECONDS");
         Case::new(&group, &format_args!("stalled partitions: {partitions}"))
             .with_command(CommandKind::Client, words)
@@ -60,16 +56,16 @@ pub(super) fn measure(checks: &ConditionChecks) {
     checks.env.conditions.set(&ROUTE_WITHOUT_OWNER, unowned.map(without_owner).collect());
 }
 
+fn quoted_or_placeholder(name: &str) -> String {
+    if suggested_commands::is_safe(name) { suggested_commands::quoted(name) } else { "GROUP".into() }
+}
+
 fn without_owner(RouteKey { has_dead_letters, target, source }: RouteKey) -> Case {
     let (kind, setting, named) = match has_dead_letters {
         true => ("group", "errors.deadletterqueue.topic.name", Named::Group(source.to_string())),
         false => ("topic", "schedule.target", Named::Topic(source.to_string())),
     };
-    let name = if suggested_commands::is_safe(&source) {
-        suggested_commands::quoted(&source)
-    } else {
-        "GROUP".into()
-    };
+    let name = quoted_or_placeholder(&source);
     Case::new(&format!("{kind} {source}"), &format_args!("it writes to {target}"))
         .with_command(CommandKind::Client, format!("ottla config set --{kind}={name} {setting}={target}"))
         .naming(named)
