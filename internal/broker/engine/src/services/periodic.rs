@@ -86,6 +86,12 @@ pub(crate) fn reader_retention(settings: &BrokerSettings) -> Duration {
     settings.retention_check_interval.max(READER_RETENTION_MIN)
 }
 
+// The calls of HTTP workers, at the leader of their partitions.
+
+/// Looks for new partitions, and for rows that were reset. A group without members allows a reset at any time.
+/// `queues/workers/leader.rs`
+pub(crate) const WORKER_QUEUE_CHECKS: Duration = Duration::from_secs(1);
+
 // A task that the request of a reader starts.
 
 /// Updates `__consumer_offsets`, at most this often. That topic wakes no reader, so a reader must ask again after this time.

@@ -25,10 +25,9 @@ use super::calls::{
 use crate::{
     Catalog, Env, Topic, Watcher,
     queues::{FailureNote, Queue, QueueError, QueueRequest, Queues, explain_failure},
+    services::periodic,
 };
 
-/// How often the leader looks for new partitions, and for rows that were reset. A group without members allows a reset at any time.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A take that has jobs starts no further read after this time, because their locks run.
 const TAKE_TIME_MAX: Duration = Duration::from_millis(500);
 /// How long workers count as present after their last call, or after the lock of an unsettled job could have ended.
@@ -115,7 +114,7 @@ impl Leader {
         let now = Instant::now();
         sources.retain(|_, it| {
             if it.unsettled.get() > 0 && now < it.present_until.get() {
-                self.queues.note_http_workers(&it.group, CHECK_INTERVAL);
+                self.queues.note_http_workers(&it.group, periodic::WORKER_QUEUE_CHECKS);
             }
             let lateness = if it.unsettled.get() > 0 { LATENESS_MAX } else { Duration::ZERO };
             Rc::strong_count(it) > 1 || now < it.present_until.get() + lateness
@@ -221,7 +220,7 @@ impl Leader {
         topic: &Topic,
     ) -> Option<BTreeMap<i32, (i64, Offset)>> {
         (Instant::now() >= open.next_check.get()).then_some(())?;
-        open.next_check.set(Instant::now() + CHECK_INTERVAL);
+        open.next_check.set(Instant::now() + periodic::WORKER_QUEUE_CHECKS);
         let rows = self.env.storage.groups().shares(&open.group, None).await.ok()?;
         let own = rows.iter().filter(|row| row.key.partition.topic == topic.id);
         Some(own.map(|row| (row.key.partition.partition.0, (row.version, row.start))).collect())
@@ -244,7 +243,7 @@ impl Leader {
                 biased;
                 _ = watch.advanced() => {}
                 () = waiter.notified() => {}
-                () = sleep(CHECK_INTERVAL) => {}
+                () = sleep(periodic::WORKER_QUEUE_CHECKS) => {}
             }
         }
         Ok(LeaderAnswer::default())
