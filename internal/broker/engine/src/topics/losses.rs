@@ -1,5 +1,5 @@
 //! Records the losses of groups in the consumer history, and shows them as conditions. It counts the losses that come with a change of the
-//! broker's state: expired offsets and deleted topics. [`unread`](crate::lag::review) counts those at the start of a log.
+//! broker's state: expired offsets and deleted topics. The [review](crate::lag::review) counts those at the start of a log.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

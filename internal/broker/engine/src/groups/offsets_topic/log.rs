@@ -223,7 +223,7 @@ impl Log for OffsetsLog {
         false
     }
 
-    /// Readers poll instead, see [`REFRESH_INTERVAL`](super::REFRESH_INTERVAL).
+    /// Readers poll instead, see [`OFFSETS_TOPIC_SCAN`](crate::services::periodic::OFFSETS_TOPIC_SCAN).
     fn watch(&self, _: usize) {}
 
     fn unwatch(&self, _: usize) {}
