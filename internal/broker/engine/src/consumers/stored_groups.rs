@@ -1,4 +1,5 @@
-//! Walks through the groups in the store, in the order of their ids, and through the offsets of a group. Only one page is in memory at a time.
+//! Walks through the groups in the store, in the order of their ids, and through the offsets of a group. Only one page is in memory
+//! at a time.
 
 use std::{sync::Arc, vec};
 
