@@ -1,39 +1,22 @@
 //! `ottla storage drill`: restores a continuous backup into a broker of its own, and reports what that broker has.
 
-use std::{
-    fs::{self, File},
-    io::Write,
-    os::unix::fs::OpenOptionsExt,
-    path::Path,
-    process::ExitCode,
-    sync::Arc,
-};
+use std::{fs::File, io::Write, os::unix::fs::OpenOptionsExt, path::Path, process::ExitCode};
 
 use ottla_cli::{
     Exit, Failure, Format, group,
-    interrupt::Interrupt,
     table::{Table, row},
     terminal::{self, escaped, quoted},
 };
 use ottla_health::consumers::time_span;
-use ottla_server::{Directory, Error};
 use ottla_storage::{Clock, SystemClock};
-use ottla_storage_bucket::{
-    cuts::{Target, show_time},
-    restore::RestoreOptions,
-};
+use ottla_storage_bucket::cuts::show_time;
 use ottla_text::amounts::counted;
-use tokio::task::spawn_blocking;
 
 use crate::{
-    args::DrillArgs, backup_server::DrillServer, bucket, progress, serve::raise_file_limit, storage,
+    args::DrillArgs,
+    backup_server::{CommandError, DrillServer, Scratch},
+    bucket, storage,
 };
-
-/// The two kinds have different exit codes.
-enum DrillError {
-    Client(Failure),
-    Storage(Error),
-}
 
 pub fn run(args: &DrillArgs) -> ExitCode {
     let outcome = ottla_cli::block_on(Box::pin(execute(args)));
@@ -41,44 +24,25 @@ pub fn run(args: &DrillArgs) -> ExitCode {
     match outcome.unwrap_or_else(|failure| Err(failure.into())) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(storage::DAMAGED),
-        Err(DrillError::Client(failure)) => ExitCode::from(failure.report() as u8),
-        Err(DrillError::Storage(error)) => storage::report(error),
+        Err(error) => error.report(),
     }
 }
 
 /// Returns whether the restore point is intact.
-async fn execute(args: &DrillArgs) -> Result<bool, DrillError> {
+async fn execute(args: &DrillArgs) -> Result<bool, CommandError> {
     let url = bucket::url(&args.bucket).ok_or_else(|| {
         Failure::usage(format!("{} is not the URL of a continuous backup", args.bucket.display()))
             .hint("Give the broker's bucket.url, such as file:///mnt/backup/ottla or s3://backups/events.")
     })?;
     let bucket = bucket::connect(&url, &args.key)?;
-    raise_file_limit();
     terminal::take_over_progress();
-    let directory = Arc::new(Directory::create()?);
-    let path = directory.path().to_owned();
-    let interrupt = Interrupt::listen_with(Box::new(move || drop(fs::remove_dir_all(path))))?;
+    let scratch = Scratch::create()?;
 
     // The age counts from now, because the broker goes on adding restore points while the drill reads.
     let began = SystemClock::new().wall();
-    let place = directory.clone();
-    let reader = bucket.clone();
-    let target = args.at.map_or(Target::Newest, Target::At);
-    let mut starting = spawn_blocking(move || {
-        let options = RestoreOptions { target, warn: Some(terminal::note), ..Default::default() };
-        let faults = Arc::new(|fault: &str| terminal::note(&format!("problem: {fault}")));
-        progress::show_steps(&options.progress, || DrillServer::start(&place, &reader, &options, faults))
-    });
-    let server = tokio::select! {
-        started = &mut starting => started.map_err(Failure::other)??,
-        () = interrupt.arrived() => {
-            bucket.cancel();
-            drop(starting.await);
-            return Err(Failure::new(Exit::Interrupted, "interrupted").into());
-        }
-    };
+    let server = scratch.start(&bucket, args.at, DrillServer::start).await?;
 
-    let properties = directory.path().join("client.properties");
+    let properties = scratch.directory.path().join("client.properties");
     write_private(&properties, &server.client_properties())?;
     let groups = group::overview(properties.clone()).await?;
     let age_ms = began.0.saturating_sub(server.restored.time.0).max(0);
@@ -90,7 +54,7 @@ async fn execute(args: &DrillArgs) -> Result<bool, DrillError> {
             "The drill serves this data until you press Ctrl-C. Use it from another terminal, as the same user:",
         );
         terminal::note(&format!("  ottla topic list -F {}", quoted(&properties.to_string_lossy())));
-        interrupt.arrived().await;
+        scratch.interrupt.arrived().await;
     }
     Ok(server.restored.lost.is_empty())
 }
@@ -126,16 +90,4 @@ fn report(url: &str, server: &DrillServer, age_ms: i64, groups: Table, format: F
     let verdict = if problems.is_empty() { "no problems" } else { "the backup is incomplete" };
     parts.push(format!("{problems}Read {}: {verdict}.\n", counted(records, "record")));
     parts.join("\n")
-}
-
-impl From<Failure> for DrillError {
-    fn from(failure: Failure) -> Self {
-        Self::Client(failure)
-    }
-}
-
-impl From<Error> for DrillError {
-    fn from(error: Error) -> Self {
-        Self::Storage(error)
-    }
 }

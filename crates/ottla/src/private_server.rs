@@ -6,6 +6,7 @@
 
 use std::{fs, path::PathBuf, sync::Arc};
 
+use ottla_cli::terminal;
 use ottla_engine::{ADMIN, ADMIN_PASSWORD};
 use ottla_server::{
     Directory, Error, Parts, Server,
@@ -41,12 +42,7 @@ pub struct PrivateServer {
 }
 
 impl Preparation {
-    /// `faults` gets the reason if the storage cannot go on.
-    pub fn new(
-        directory: &Directory,
-        bucket: &Bucket,
-        faults: Arc<dyn Fn(&str) + Send + Sync>,
-    ) -> Result<Self, Error> {
+    pub fn new(directory: &Directory, bucket: &Bucket) -> Result<Self, Error> {
         let random = SystemRandom::open().map_err(Error::System)?;
         let dir = directory.data();
         let password = format!("{:016x}{:016x}", random.next_u64(), random.next_u64());
@@ -63,6 +59,7 @@ impl Preparation {
         let _ = fs::remove_dir_all(&dir);
         let disk = fs::create_dir(&dir).and_then(|()| RealDisk::probe(&dir));
         let disk = Arc::new(disk.map_err(|error| Error::TemporaryDirectory { parent: dir.clone(), error })?);
+        let faults = Arc::new(|fault: &str| terminal::note(&format!("problem: {fault}")));
         let environment =
             Environment { disk, clock: Arc::new(SystemClock::new()), random: Arc::new(random), faults };
         let plan = config.settings.memory;

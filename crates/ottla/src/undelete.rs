@@ -2,57 +2,48 @@
 //!
 //! The command reads the bucket itself, and serves the topic to the mirror inside its own process. The broker sees only a client.
 
-use std::{fs, process::ExitCode, sync::Arc};
+use std::process::ExitCode;
 
 use ottla_cli::{
-    Context, Exit, Failure, Single,
-    interrupt::Interrupt,
-    lookup,
+    Context, Exit, Failure, Single, lookup,
     table::{Table, row},
     terminal,
     undelete::{Destination, NameUse, Original, Outcome},
 };
 use ottla_records::TimestampMs;
-use ottla_server::{Directory, Error};
 use ottla_storage_bucket::{
-    Bucket, OpenError,
+    Bucket,
     claims::check_kind,
     cuts::{Chain, DeletedTopic, Target, deleted_topics, show_time},
-    restore::{Progress, RestoreError, RestoreOptions, patient},
+    restore::{Progress, RestoreError, patient},
 };
-use tokio::task::spawn_blocking;
 
 use crate::{
-    args::UndeleteArgs, backup_server::TopicServer, bucket, progress, serve::raise_file_limit, storage,
+    args::UndeleteArgs,
+    backup_server::{CommandError, Scratch, TopicServer, interrupted},
+    bucket, progress,
 };
 
 const UNLISTED: &str = "A deletion appears in the list within a few seconds. \
                         With --at TIME, the command brings back any topic as it was at that time, also one that the list lacks.";
 
-/// The two kinds have different exit codes.
-enum UndeleteError {
-    Client(Failure),
-    Storage(Error),
-}
-
 pub fn run(Single { flags, options }: &Single<UndeleteArgs>) -> ExitCode {
     let outcome = ottla_cli::block_on(Box::pin(async {
         let context = Context::new(options)?;
         match execute(flags, &context).await {
-            Err(UndeleteError::Client(failure)) => context.fail(failure),
+            Err(CommandError::Client(failure)) => context.fail(failure),
             outcome => outcome?,
         }
         Ok(context.exit())
     }));
     terminal::clear_progress();
-    match outcome.unwrap_or_else(|failure| Err(UndeleteError::Client(failure))) {
+    match outcome.unwrap_or_else(|failure| Err(CommandError::Client(failure))) {
         Ok(exit) => ExitCode::from(exit as u8),
-        Err(UndeleteError::Client(failure)) => ExitCode::from(failure.report() as u8),
-        Err(UndeleteError::Storage(error)) => storage::report(error),
+        Err(error) => error.report(),
     }
 }
 
-async fn execute(flags: &UndeleteArgs, context: &Context) -> Result<(), UndeleteError> {
+async fn execute(flags: &UndeleteArgs, context: &Context) -> Result<(), CommandError> {
     let url = bucket::url(&flags.bucket).ok_or_else(|| {
         Failure::usage(format!("{} is not the URL of a continuous backup", flags.bucket.display()))
             .hint("The bucket comes first, as in `ottla storage undelete s3://backups/events orders`.")
@@ -93,15 +84,12 @@ async fn execute(flags: &UndeleteArgs, context: &Context) -> Result<(), Undelete
         return Err(missing(topic, None, &deleted).into());
     }
 
-    raise_file_limit();
-    let directory = Arc::new(Directory::create()?);
-    let path = directory.path().to_owned();
-    let interrupt = Interrupt::listen_with(Box::new(move || drop(fs::remove_dir_all(path))))?;
+    let scratch = Scratch::create()?;
     let is_unlisted = |it: &TopicServer| deleted.iter().all(|listed| listed.id != it.topic.id);
     // A topic that was deleted just now is still in the newest moment, and the list has only its predecessors.
     let mut server = match last {
         Some(_) if is_gone && is_first_run => {
-            serve(&directory, &bucket, topic, None, &interrupt).await?.filter(is_unlisted)
+            serve(&scratch, &bucket, topic, None).await?.filter(is_unlisted)
         }
         _ => None,
     };
@@ -112,7 +100,7 @@ async fn execute(flags: &UndeleteArgs, context: &Context) -> Result<(), Undelete
     if server.is_none() {
         // The last topic of this name may have lived only between two moments.
         let is_wanted = |it: &TopicServer| !is_first_run || last.is_none_or(|last| last.id == it.topic.id);
-        server = serve(&directory, &bucket, topic, at, &interrupt).await?.filter(is_wanted);
+        server = serve(&scratch, &bucket, topic, at).await?.filter(is_wanted);
     }
     let server = server.ok_or_else(|| missing(topic, at, &deleted))?;
     // The bucket may not have the last deletion yet, and an earlier topic must not take its place.
@@ -127,8 +115,8 @@ async fn execute(flags: &UndeleteArgs, context: &Context) -> Result<(), Undelete
     let moment = server.restored.time;
     let time = show_time(server.restored.time);
     let original = Original {
-        address: server.address(),
-        login: &server.login(),
+        address: server.private.server.address(),
+        login: &server.private.login(),
         name: topic,
         id: server.topic.id.0,
         moment: moment.0,
@@ -137,7 +125,7 @@ async fn execute(flags: &UndeleteArgs, context: &Context) -> Result<(), Undelete
     };
     let outcome = tokio::select! {
         outcome = destination.restore(&original) => outcome,
-        () = interrupt.arrived() => Err(interrupted()),
+        () = scratch.interrupt.arrived() => Err(interrupted()),
     };
     let (offsets, groups) = match outcome.map_err(advise_to_continue)? {
         Outcome::Complete { offsets, groups } => (offsets, groups),
@@ -169,7 +157,7 @@ async fn execute(flags: &UndeleteArgs, context: &Context) -> Result<(), Undelete
     )?)
 }
 
-fn list(bucket: &Bucket, context: &Context) -> Result<(), UndeleteError> {
+fn list(bucket: &Bucket, context: &Context) -> Result<(), CommandError> {
     let deleted = read_patiently(bucket, deleted_topics)?;
     if deleted.is_empty() {
         // A wrong URL or key must not look like a backup without deletions.
@@ -192,37 +180,14 @@ fn read_patiently<T, E: Into<RestoreError>>(
     progress::show_steps(&outage, || read(&patient(bucket, &outage))).map_err(Into::into)
 }
 
-/// Downloads the state on another thread, which an interruption cancels.
 async fn serve(
-    directory: &Arc<Directory>,
+    scratch: &Scratch,
     bucket: &Bucket,
     topic: &str,
     at: Option<TimestampMs>,
-    interrupt: &Interrupt,
-) -> Result<Option<TopicServer>, UndeleteError> {
-    let directory = directory.clone();
-    let reader = bucket.clone();
+) -> Result<Option<TopicServer>, CommandError> {
     let topic = topic.to_owned();
-    let mut starting = spawn_blocking(move || {
-        let target = at.map_or(Target::Newest, Target::At);
-        let options = RestoreOptions { target, warn: Some(terminal::note), ..Default::default() };
-        let faults = Arc::new(|fault: &str| terminal::note(&format!("problem: {fault}")));
-        progress::show_steps(&options.progress, || {
-            TopicServer::start(&directory, &reader, &options, &topic, faults)
-        })
-    });
-    tokio::select! {
-        started = &mut starting => Ok(started.map_err(Failure::other)??),
-        () = interrupt.arrived() => {
-            bucket.cancel();
-            drop(starting.await);
-            Err(interrupted().into())
-        }
-    }
-}
-
-fn interrupted() -> Failure {
-    Failure::new(Exit::Interrupted, "interrupted")
+    scratch.start(bucket, at, move |prepared, options| TopicServer::start(prepared, options, &topic)).await
 }
 
 fn advise_to_continue(failure: Failure) -> Failure {
@@ -250,23 +215,5 @@ fn missing(topic: &str, at: Option<TimestampMs>, deleted: &[DeletedTopic]) -> Fa
         }
         None => Failure::new(Exit::NotFound, format!("the backup lists no deleted topic {topic}"))
             .hint(lookup::suggestion(topic, deleted.iter().map(|it| &it.name)).unwrap_or(UNLISTED.into())),
-    }
-}
-
-impl From<Failure> for UndeleteError {
-    fn from(failure: Failure) -> Self {
-        Self::Client(failure)
-    }
-}
-
-impl From<Error> for UndeleteError {
-    fn from(error: Error) -> Self {
-        Self::Storage(error)
-    }
-}
-
-impl From<RestoreError> for UndeleteError {
-    fn from(error: RestoreError) -> Self {
-        Self::Storage(OpenError::Restore(error).into())
     }
 }
