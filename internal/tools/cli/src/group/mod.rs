@@ -140,55 +140,31 @@ async fn delete_offsets(
     context: &Context,
 ) -> Result {
     check_has_no_marks(admin, id).await?;
-    if find(admin, id).await?.is_share_group() {
-        return delete_share_offsets(admin, id, topics, consent, context).await;
-    }
-    let committed = lag::committed(admin, id, false).await?;
-    let mut partitions = selected(admin, topics).await?;
-    partitions.retain(|it| committed.contains_key(it));
-    if partitions.is_empty() {
-        return Err(no_offsets(id));
-    }
-    consent.ask(&format!("Delete {} of the offsets of group {id}?", partitions.len()))?;
-    let deleted = admin.delete_group_offsets(id, partitions).await?.into_iter();
-    print_deleted(
-        deleted.filter_map(|(topic, number, it)| context.check(it).map(|()| (topic, number))),
-        context,
-    )
-}
-
-async fn delete_share_offsets(
-    admin: &Admin,
-    id: &str,
-    topics: &[Selection],
-    consent: Consent,
-    context: &Context,
-) -> Result {
-    if let Some(Selection { topic, .. }) = topics.iter().find(|it| !it.partitions.is_empty()) {
+    let is_share = find(admin, id).await?.is_share_group();
+    if is_share && let Some(Selection { topic, .. }) = topics.iter().find(|it| !it.partitions.is_empty()) {
         let failure = Failure::usage("a share group can delete only the offsets of whole topics");
         return Err(failure.hint(format!("Write --topic {topic}.")));
     }
-    let known = lag::offsets(admin, &[(id, true)]).await?.remove(0)?;
+    let known = lag::offsets(admin, &[(id, is_share)]).await?.remove(0)?;
     let mut partitions = selected(admin, topics).await?;
     partitions.retain(|it| known.contains_key(it));
     if partitions.is_empty() {
-        return Err(no_offsets(id));
+        return Err(Failure::new(Exit::NotFound, format!("group {id} has no offsets in these partitions"))
+            .hint("`ottla group describe` lists its offsets."));
     }
     consent.ask(&format!("Delete {} of the offsets of group {id}?", partitions.len()))?;
-    let topics = Vec::from_iter(partitions.chunk_by(|one, other| one.0 == other.0));
-    let deleted = admin.delete_share_group_offsets(id, topics.iter().map(|it| &it[0].0)).await?;
-    let deleted =
-        topics.into_iter().zip(deleted).filter_map(|(all, (_, it))| context.check(it).map(|()| all));
-    print_deleted(deleted.flatten().cloned(), context)
-}
-
-fn no_offsets(id: &str) -> Failure {
-    Failure::new(Exit::NotFound, format!("group {id} has no offsets in these partitions"))
-        .hint("`ottla group describe` lists its offsets.")
-}
-
-fn print_deleted(partitions: impl Iterator<Item = lookup::Partition>, context: &Context) -> Result {
-    let table = Table::of(&["topic", "partition"], partitions.map(|(topic, number)| row![topic, number]));
+    let deleted: Vec<lookup::Partition> = if is_share {
+        let topics = Vec::from_iter(partitions.chunk_by(|one, other| one.0 == other.0));
+        let results = admin.delete_share_group_offsets(id, topics.iter().map(|it| &it[0].0)).await?;
+        let deleted =
+            topics.into_iter().zip(results).filter_map(|(all, (_, it))| context.check(it).map(|()| all));
+        deleted.flatten().cloned().collect()
+    } else {
+        let results = admin.delete_group_offsets(id, partitions).await?.into_iter();
+        results.filter_map(|(topic, number, it)| context.check(it).map(|()| (topic, number))).collect()
+    };
+    let table =
+        Table::of(&["topic", "partition"], deleted.into_iter().map(|(topic, number)| row![topic, number]));
     context.print_changes(&table, |row| format!("Deleted the offset of {}:{}.", row[0], row[1]))
 }
 
