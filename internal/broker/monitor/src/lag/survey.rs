@@ -88,7 +88,35 @@ pub struct Share {
 impl Monitor {
     /// A recent survey. Callers that wait at the same time share one.
     pub async fn survey(&self) -> Survey {
-        self.surveys.get(self).await
+        let Self { broker, lag: own_lag, surveys, .. } = self;
+        let asked = Instant::now();
+        if !broker.capabilities().moves_shards {
+            return Survey { others: Rc::default(), lag: own_lag.snapshot().await };
+        }
+        let (topic_changes, needs_new) =
+            (*broker.catalog().topic_changes().borrow(), surveys.is_outdated.get());
+        let mut latest = surveys.latest.lock().await;
+        let is_outdated = needs_new && surveys.is_outdated.take();
+        let others = match &*latest {
+            Some(it) if asked < it.expiry && it.topic_changes >= topic_changes && !is_outdated => {
+                it.others.clone()
+            }
+            _ => {
+                *latest = None;
+                let topic_changes = *broker.catalog().topic_changes().borrow();
+                let others = Rc::new(Others::ask(self).await);
+                // Older ends would make the lag too small.
+                surveys.lag.renew_if_expired(Some(others.clone()), others.missing.clone());
+                let items = others.logs.len() + others.groups.len();
+                let lifetime = LIFETIME_PER_BROKER * broker.ownership().view().nodes.len() as u32
+                    + LIFETIME_PER_ITEM * items as u32;
+                let expiry = Instant::now() + lifetime.saturating_sub(LIFETIME_IGNORED);
+                *latest = Some(Cached { others: others.clone(), expiry, topic_changes });
+                others
+            }
+        };
+        drop(latest);
+        Survey { others, lag: surveys.lag.latest(PEER_TIMEOUT / 4).await }
     }
 
     /// Whether each queue has workers. It comes with its number of members. `None` means unknown.
@@ -125,36 +153,6 @@ impl Monitor {
 impl Surveys {
     pub(crate) fn new(lag: Lag) -> Self {
         Self { latest: Mutex::default(), is_outdated: Cell::default(), lag }
-    }
-
-    async fn get(&self, monitor @ Monitor { broker, lag: own_lag, .. }: &Monitor) -> Survey {
-        let asked = Instant::now();
-        if !broker.capabilities().moves_shards {
-            return Survey { others: Rc::default(), lag: own_lag.snapshot().await };
-        }
-        let (topic_changes, needs_new) = (*broker.catalog().topic_changes().borrow(), self.is_outdated.get());
-        let mut latest = self.latest.lock().await;
-        let is_outdated = needs_new && self.is_outdated.take();
-        let others = match &*latest {
-            Some(it) if asked < it.expiry && it.topic_changes >= topic_changes && !is_outdated => {
-                it.others.clone()
-            }
-            _ => {
-                *latest = None;
-                let topic_changes = *broker.catalog().topic_changes().borrow();
-                let others = Rc::new(Others::ask(monitor).await);
-                // Older ends would make the lag too small.
-                self.lag.renew_if_expired(Some(others.clone()), others.missing.clone());
-                let items = others.logs.len() + others.groups.len();
-                let lifetime = LIFETIME_PER_BROKER * broker.ownership().view().nodes.len() as u32
-                    + LIFETIME_PER_ITEM * items as u32;
-                let expiry = Instant::now() + lifetime.saturating_sub(LIFETIME_IGNORED);
-                *latest = Some(Cached { others: others.clone(), expiry, topic_changes });
-                others
-            }
-        };
-        drop(latest);
-        Survey { others, lag: self.lag.latest(PEER_TIMEOUT / 4).await }
     }
 
     /// Makes the next survey show a change.
