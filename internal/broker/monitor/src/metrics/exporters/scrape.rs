@@ -7,7 +7,10 @@ use ottla_engine::{Broker, Topics};
 use ottla_storage::{ClusterView, Log, LogBounds};
 use tokio::{sync::mpsc, task::yield_now};
 
-use crate::metrics::exposition::{Exposition, Labels};
+use crate::{
+    lag::led_bounds,
+    metrics::exposition::{Exposition, Labels},
+};
 
 /// The text is sent whenever it has reached this length.
 const PIECE_BYTES: usize = 32 << 10;
@@ -75,10 +78,7 @@ impl Scrape {
                 let replicas =
                     ClusterView::shown_replicas(topic.replicas, brokers).max(least_replicas) as i64;
                 for (index, log) in topic.partitions.iter().enumerate() {
-                    let bounds = log.bounds();
-                    if bounds.high_watermark.0 < 0 || !self.broker.ownership().leads(log) {
-                        continue;
-                    }
+                    let Some(bounds) = led_bounds(&self.broker, log) else { continue };
                     let partition =
                         Partition { log: &**log, bounds, leader, replicas, has_last_broker: brokers == 1 };
                     let index = index.to_string();
