@@ -364,7 +364,7 @@ mod tests {
     #[test]
     fn the_host_tells_the_format_and_ntfy_gets_headers() {
         let urls = [
-            "https://hooks.slack.com/monitor/T",
+            "https://hooks.slack.com/services/T",
             "https://discord.com/api/webhooks/1/t",
             "https://ntfy.sh/t",
             "https://a.b.environment.api.powerplatform.com:443/powerautomate",
