@@ -19,7 +19,7 @@ const THREADS_END_MAX: Duration = Duration::from_secs(1);
 /// The thread that runs the monitor. Every broker has one.
 pub(crate) enum MonitorHost {
     Http(HttpServer),
-    /// A broker with such a thread is in no cluster.
+    /// For a broker whose configuration names no cluster. It cannot ask other brokers, even if a test gives it a cluster's storage.
     Own(mpsc::UnboundedSender<Phase>, JoinHandle<()>),
 }
 

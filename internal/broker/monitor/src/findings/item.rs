@@ -1,4 +1,6 @@
 //! The JSON of the console's findings. Brokers of different versions exchange these types.
+//!
+//! [`Link`] and [`Level`] may get no new variant while older brokers read them, because those cannot parse it.
 
 use std::collections::BTreeMap;
 
