@@ -3,8 +3,7 @@
 use std::ops::Range;
 
 use ottla_engine::{Broker, Topic};
-use ottla_monitor::{known_bounds, led_bounds};
-use ottla_storage::LogBounds;
+use ottla_monitor::led_bounds;
 
 use crate::reply::Error;
 
@@ -15,11 +14,6 @@ pub(crate) fn select(topic: &Topic, partition: Option<usize>) -> Result<Range<us
         Some(index) if index < topic.partitions.len() => Ok(index..index + 1),
         Some(index) => Err(Error::not_found(format!("the topic has no partition {index}"))),
     }
-}
-
-/// The bounds of a partition that exists, if this broker leads or follows it.
-pub(crate) fn readable_bounds(topic: &Topic, partition: usize) -> Option<LogBounds> {
-    known_bounds(&topic.partitions[partition])
 }
 
 /// The partitions that this broker leads.

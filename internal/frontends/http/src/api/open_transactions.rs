@@ -7,7 +7,7 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
     transactions::OpenInPartition,
 };
-use ottla_monitor::{PEER_TIMEOUT, led_bounds};
+use ottla_monitor::{PEER_TIMEOUT, known_bounds, led_bounds};
 use ottla_records::{Marker, Outcome};
 use ottla_storage::Shard;
 use serde::{Deserialize, Serialize};
@@ -114,8 +114,7 @@ fn item(request: &Request, OpenInPartition { topic, partition, transaction, id }
         topic: topic.name.clone(),
         partition,
         first_offset: transaction.first.0,
-        held: partitions::readable_bounds(&topic, partition)
-            .map(|it| it.high_watermark.0 - transaction.first.0),
+        held: known_bounds(&topic.partitions[partition]).map(|it| it.high_watermark.0 - transaction.first.0),
         producer_id: transaction.producer.id.0,
         hanging: id.is_none(),
         id: id.filter(|id| request.sees(ResourceKind::TransactionalId, id)),

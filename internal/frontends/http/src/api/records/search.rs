@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_budget::{Budget, Reservation};
 use ottla_engine::{Broker, Topic, topics::read::Isolation};
+use ottla_monitor::known_bounds;
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::TimeQuery;
 use serde_json::{Value, json};
@@ -21,7 +22,7 @@ use super::{
     reader::{Missed, Reader, transaction_mark},
     scan::{Hit, RENEWALS_MAX, Scan},
 };
-use crate::{memory::reserve, partitions, reply::Error};
+use crate::{memory::reserve, reply::Error};
 
 /// A step ends after this time, or when its lines have a size between these. The size follows the free memory, because a slow
 /// client keeps the lines.
@@ -335,7 +336,7 @@ impl Search {
     fn count_hidden(&mut self, topic: &Topic) {
         self.hidden = (0, 0);
         for scan in self.scans.iter().rev() {
-            if let Some(bounds) = partitions::readable_bounds(topic, scan.partition)
+            if let Some(bounds) = known_bounds(&topic.partitions[scan.partition])
                 && let hidden @ 1.. = bounds.high_watermark.0 - self.options.isolation.end(bounds).0
             {
                 self.hidden = (self.hidden.0 + hidden, scan.partition);
@@ -595,7 +596,7 @@ fn first_read(selected: &[Selected]) -> Option<(usize, Range<i64>)> {
 
 fn readable(topic: &Topic, partition: usize, options: &Options) -> Option<Range<i64>> {
     let is_searched = options.left_out.binary_search(&partition).is_err();
-    let bounds = partitions::readable_bounds(topic, partition).filter(|_| is_searched)?;
+    let bounds = known_bounds(&topic.partitions[partition]).filter(|_| is_searched)?;
     Some(bounds.log_start.0..options.isolation.end(bounds).0)
 }
 
