@@ -42,6 +42,7 @@ mod undelete;
 mod user;
 
 use std::{
+    fmt::Display,
     io::{self, BufWriter, Write},
     process::ExitCode,
 };
@@ -95,6 +96,12 @@ fn main() -> ExitCode {
         Command::Completions { shell } => manual::completions(shell),
         Command::Man { dir } => manual::pages(&dir),
     }
+}
+
+/// Prints the error that ends a command, and returns `code`.
+fn fail(code: u8, error: impl Display) -> ExitCode {
+    eprintln!("ottla: {error}");
+    ExitCode::from(code)
 }
 
 fn serve(args: ServeArgs) -> ExitCode {

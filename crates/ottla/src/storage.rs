@@ -34,7 +34,7 @@ use crate::{
     args::{BucketKey, StorageCommand, TransferArgs},
     bucket,
     delete_topics::{self, DeletionError},
-    owner, progress,
+    fail, owner, progress,
     repair::{Outcome, repair},
 };
 
@@ -112,10 +112,7 @@ fn exit_code(done: Result<ExitCode, InspectError>) -> ExitCode {
         Ok(code) => code,
         // The reader of the output has closed the pipe.
         Err(InspectError::Output(error)) if error.kind() == ErrorKind::BrokenPipe => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("ottla: {error}");
-            ExitCode::from(UNUSABLE)
-        }
+        Err(error) => fail(UNUSABLE, error),
     }
 }
 
@@ -250,8 +247,7 @@ fn run_restore(source: &Path, data: &Path) -> ExitCode {
         }
         Err(error) => error.to_string(),
     };
-    eprintln!("ottla: {error}");
-    ExitCode::from(UNUSABLE)
+    fail(UNUSABLE, error)
 }
 
 fn restore_bucket(
@@ -309,9 +305,8 @@ fn check_bucket(url: &str, key: &BucketKey) -> Result<ExitCode, Error> {
 }
 
 pub fn report(error: Error) -> ExitCode {
-    eprintln!("ottla: {error}");
     let is_damage = matches!(&error, Error::Bucket(OpenError::Restore(it)) if it.is_damage());
-    ExitCode::from(if is_damage { DAMAGED } else { error.exit_code() })
+    fail(if is_damage { DAMAGED } else { error.exit_code() }, error)
 }
 
 fn transfer(
@@ -331,10 +326,7 @@ fn transfer(
             print(&format!("{verb} {summary}"));
             ExitCode::SUCCESS
         }
-        Err(error) => {
-            eprintln!("ottla: {error}");
-            ExitCode::from(UNUSABLE)
-        }
+        Err(error) => fail(UNUSABLE, error),
     }
 }
 
@@ -422,9 +414,7 @@ fn take_bucket(data: &Path) -> ExitCode {
 
 fn end_bucket_command(data: &Path, done: Result<(), ClaimError>) -> ExitCode {
     owner::hand_over(data);
-    let Err(error) = done else { return ExitCode::SUCCESS };
-    eprintln!("ottla: {error}");
-    ExitCode::from(UNUSABLE)
+    done.map_or_else(|error| fail(UNUSABLE, error), |()| ExitCode::SUCCESS)
 }
 
 fn dump(path: &Path) -> Result<ExitCode, InspectError> {

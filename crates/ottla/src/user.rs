@@ -24,7 +24,7 @@ use ottla_storage_local::LocalStorageError;
 use ottla_storage_tools::{IdleState, IdleStateError};
 use thiserror::Error;
 
-use crate::{log, owner};
+use crate::{fail, log, owner};
 
 /// Why a command failed.
 #[derive(Debug, Error)]
@@ -96,10 +96,7 @@ pub fn run(command: &Command, data: &Path, format: Format) -> ExitCode {
             let _ = io::stdout().write_all(outcome.render(format).as_bytes());
             ExitCode::SUCCESS
         }
-        Err(error) => {
-            eprintln!("ottla: {error}");
-            ExitCode::from(error.exit_code())
-        }
+        Err(error) => fail(error.exit_code(), error),
     }
 }
 

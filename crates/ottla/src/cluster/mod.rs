@@ -17,7 +17,10 @@ use ottla_server::{
 };
 
 pub use self::doctor::examine;
-use crate::args::{ClusterCommand, ClusterLocation};
+use crate::{
+    args::{ClusterCommand, ClusterLocation},
+    fail,
+};
 
 /// The [`ClusterCommand`] of a command line, if it has one.
 pub fn find_command(matches: &ArgMatches) -> Option<ClusterCommand> {
@@ -44,8 +47,7 @@ pub fn run(command: ClusterCommand) -> ExitCode {
 
 /// Prints the error of a command.
 pub fn report(error: &ServeError) -> ExitCode {
-    eprintln!("ottla: {error}");
-    ExitCode::from(error.exit_code())
+    fail(error.exit_code(), error)
 }
 
 fn load(location: ClusterLocation) -> Result<Config, ServeError> {

@@ -20,6 +20,7 @@ use super::{
     import::{UNUSABLE, say},
 };
 use crate::{
+    fail,
     repair::{confirm, explain_loss},
     storage::DAMAGED,
 };
@@ -57,10 +58,7 @@ pub(super) fn run(config: &Config, reads_records: bool, is_confirmed: bool) -> R
     });
     outcome.or_else(|error| match error {
         RepairError::Unusable(error) => Err(if has_bucket { error } else { error.without_bucket() }.into()),
-        refusal => {
-            eprintln!("ottla: {refusal}");
-            Ok(ExitCode::from(UNUSABLE))
-        }
+        refusal => Ok(fail(UNUSABLE, refusal)),
     })
 }
 

@@ -14,7 +14,7 @@ use super::{
     Config, ServeError,
     import::{UNUSABLE, say},
 };
-use crate::{repair::confirm, storage::DAMAGED};
+use crate::{fail, repair::confirm, storage::DAMAGED};
 
 /// Asks first, unless `is_confirmed`. The exit codes are those of a repair.
 pub(super) fn run(config: &Config, is_confirmed: bool) -> Result<ExitCode, ServeError> {
@@ -41,10 +41,7 @@ pub(super) fn run(config: &Config, is_confirmed: bool) -> Result<ExitCode, Serve
     });
     outcome.or_else(|error| match error {
         StrandedError::Unusable(error) => Err(if has_bucket { error } else { error.without_bucket() }.into()),
-        StrandedError::Copy => {
-            eprintln!("ottla: {error}");
-            Ok(ExitCode::from(UNUSABLE))
-        }
+        StrandedError::Copy => Ok(fail(UNUSABLE, error)),
     })
 }
 

@@ -39,6 +39,7 @@ use ottla_text::amounts::counted;
 
 use self::{check::Verdict, copier::Target, old_broker::OldBroker};
 use super::{ServeError, expect_cluster};
+use crate::fail;
 
 /// The exit code if the directory or the cluster cannot be used, as for a broker.
 pub(super) const UNUSABLE: u8 = 4;
@@ -60,13 +61,7 @@ pub(super) fn run(flags: &Flags, dir: &Path, is_dry_run: bool) -> Result<ExitCod
         Verdict::Passed | Verdict::HasProblems if !is_dry_run && !old.is_running => finish(target, &old),
         _ => Err("the move has a problem, so nothing was copied".into()),
     };
-    Ok(done.map_or_else(
-        |error| {
-            eprintln!("ottla: {error}");
-            ExitCode::from(UNUSABLE)
-        },
-        |()| ExitCode::SUCCESS,
-    ))
+    Ok(done.map_or_else(|error| fail(UNUSABLE, error), |()| ExitCode::SUCCESS))
 }
 
 /// Always fails, because only the last run finishes the move.
