@@ -22,8 +22,8 @@
 //! | `metadata` | the current topics, settings and leaders |
 //! | `diagnostics` | metrics and log lines |
 //!
-//! Architecture invariants: this crate knows no Kafka requests and no Kafka error codes. It does no I/O of
-//! its own: storage, clock and randomness are passed in.
+//! Architecture invariants: this crate knows no Kafka requests and no Kafka error codes. Storage, clock and randomness
+//! are passed in. Its only I/O is in `services/temporary_database.rs`.
 
 pub mod admin;
 pub mod broker;

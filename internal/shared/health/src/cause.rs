@@ -33,12 +33,12 @@ pub struct Cause {
     pub may_end_unfixed: bool,
     /// The conditions that can take over from a case with the same subject. They decide how its alert ends.
     pub continues_as: &'static [Successor],
-    /// Whether it is a successor of cases with other subjects too. A broker has one disk, for example, whatever a case calls it.
+    /// Whether it can take over from a case with a different subject. For example, all cases about the disk mean the same disk.
     pub continues_any_subject: bool,
     /// The stages of one fault share one alert.
     pub stage: Option<Stage>,
     pub explains_lag: ExplainsLag,
-    /// Only for the [kinds](Self::kind) that were released under another name than the code.
+    /// Its [kind](Self::kind), if that was released under another name, or if the monitor's `findings/` already use the code's name.
     pub console_kind: Option<&'static str>,
     /// Whether its findings in the console belong to no single broker.
     pub is_cluster_wide: bool,
@@ -46,7 +46,8 @@ pub struct Cause {
     pub doctor_check: Option<DoctorCheck>,
     /// Whether doctor finds the fault itself too, and knows more about it. Its finding then replaces the broker's.
     pub judged_by_doctor: bool,
-    /// The conditions that were merged into this one. Its own code must be new, or an entry of `alert.ignore` would silence more than it did.
+    /// The conditions that were merged into this one. The merged condition needs a new code.
+    /// Otherwise an existing entry of `alert.ignore` would also silence the other conditions.
     pub former_codes: &'static [FormerCode],
 }
 
@@ -74,7 +75,7 @@ pub struct Stage {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum ExplainsLag {
     Never,
-    /// Only for a stopped group, of which the condition already warns. A limit that the user has chosen wins.
+    /// Hides the finding only if the group has stopped, and has not exceeded a limit that the user set.
     IfStopped,
     /// A limit that the user has chosen wins.
     UnlessUserLimit,
@@ -97,7 +98,7 @@ pub enum DoctorCheck {
 #[derive(Clone, Copy, Debug)]
 pub struct FormerCode {
     pub code: &'static str,
-    /// Its cases now have this before their old subject. If several prefixes fit a subject, the longest one counts.
+    /// The merged condition puts this prefix before the old subject. If several prefixes fit a subject, the longest one counts.
     pub subject_prefix: &'static str,
 }
 

@@ -124,7 +124,7 @@ impl OpenLetters {
     }
 }
 
-/// The question before a retry or a discard, for the partitions that this broker leads.
+/// The plan that the operator confirms before a retry or a discard, for the partitions that this broker leads.
 #[derive(Deserialize, Serialize)]
 pub struct LetterPlan {
     /// The open letters within the bounds.

@@ -26,8 +26,8 @@ pub const MQTT_STATE_TOPIC: &str = "__mqtt_state";
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OperatorCall {
-    /// Ends the connections of a user to the broker that gets the call, and counts them. It then fails if that broker has
-    /// recently dropped another one, which may still have such connections. Answer: [`Disconnected`].
+    /// Ends the connections of a user to the broker that gets the call, and counts them. The call then fails if the cluster
+    /// has recently lost a broker, because the user may still be connected there. Answer: [`Disconnected`].
     DisconnectUser(String),
     /// Ends the connections of a user to all brokers. A broker that is out of touch does so when it
     /// returns. Answer: [`EndedLogins`].
@@ -66,7 +66,8 @@ pub enum OperatorCall {
     ResendLetters(String),
     /// The same for chosen letters, or to discard them. Answer: [`HandledLetters`].
     HandleLetters(String, LetterChoice),
-    /// Tells what a retry would do there, or a discard if the flag is set. Answer: [`LetterPlan`].
+    /// Plans a retry of a share group's dead letters, in the partitions that this broker leads. If the flag is set, it plans a discard.
+    /// Answer: [`LetterPlan`].
     PlanLetters(String, bool),
     /// Lists up to this many open dead letters of a share group, in the partitions that this broker leads. Answer: [`LetterList`].
     ListLetters(String, usize),
@@ -151,7 +152,8 @@ pub enum UndeleteCall {
     /// Lists the ids of the deleted topics of this name, each with whether it is restored. The latest comes first.
     Deletions(String),
     /// Moves a consumer group back to the first records of a topic. The answer tells whether its members had to join again.
-    /// It is null for a group of the broker, which stays where it is.
+    /// It is null for the broker's own groups that resend dead letters.
+    /// The call does not move them.
     RestartGroup { group: String, topic: [u8; 16] },
     /// Lets a consumer group begin at the first record of these partitions, unless it has a valid offset there.
     BeginGroup { group: String, topic: [u8; 16], partitions: Vec<i32> },

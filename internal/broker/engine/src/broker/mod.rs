@@ -3,7 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `handle` | a network thread's handle on the broker |
-//! | `operator` | passes the calls of operators to the part or the broker that answers them |
+//! | `operator` | passes an operator's calls about users, MQTT, hanging transactions and alerts to the part or the broker that answers them |
 
 mod handle;
 pub mod operator;
@@ -383,7 +383,7 @@ impl fmt::Debug for Broker {
     }
 }
 
-/// Whether this is the broker's first start on its data, which then is no snapshot of an earlier run. A cluster notes the starts
+/// Whether this is the broker's first start on its data. If so, the data cannot be a snapshot of an earlier run. A cluster notes the starts
 /// of its brokers only until it has a schema.
 async fn has_new_data(env: &Env, registry: &Registry) -> bool {
     if env.storage.cluster().is_none() {

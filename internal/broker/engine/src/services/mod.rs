@@ -3,7 +3,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `env` | [`Env`](crate::Env): the services and the shared state of one broker |
-//! | `periodic` | the table of all periodic work, with its intervals |
+//! | `periodic` | the engine's periodic work, with its intervals |
 //! | `timer` | wakes the condition checks and the review |
 //! | `temporary_database` | keeps derived state in files |
 //! | `failures`, `memory_waits` | turn failed work and long waits for memory into conditions |

@@ -1,5 +1,5 @@
-//! All periodic work of a broker, with its intervals. Each loop takes its interval from here. The pause after a failure, and the polls
-//! of a single request, stay with their code.
+//! The periodic work of a broker. The engine's work is here with its intervals. Each loop takes its interval from here.
+//! The pause after a failure, and the polls of a single request, stay with their code.
 //!
 //! The work is listed by the task that runs it. Each item names its file.
 //!
@@ -7,11 +7,11 @@
 //!
 //! | work | where it starts |
 //! |---|---|
-//! | flushes, retention, compaction, scrubbing and the backup of one broker | `storage/local/` and `storage/bucket/`; see `docs/internals/storage.md` |
+//! | flushes, retention, compaction, scrubbing, the check of a full disk, and the backup of one broker | `storage/local/` and `storage/bucket/`; see `docs/internals/storage.md` |
 //! | leases, balancing, merging, retention and scrubbing of a cluster | `membership/` and `upkeep/` in `storage/cluster/src/` |
 //! | the sessions, wills and index of MQTT | `frontends/mqtt/src/run.rs` |
 //! | alerts, and the samples of the console | `broker/monitor/` |
-//! | reloading certificates, and the keys for tokens | `crates/server/` starts both |
+//! | reloading and renewing certificates, and the keys for tokens | `crates/server/` starts them |
 
 use std::time::Duration;
 

@@ -1,5 +1,6 @@
 //! Decides where a group starts in a partition without a valid commit, so that `auto.offset.reset=latest` skips no record.
-//! `docs/internals/positions.md` gives the reasons.
+//! If no rule applies, the client's `auto.offset.reset` decides. A group's *interest* in a topic begins when the broker first sees that
+//! the group wants to read it. `docs/internals/positions.md` gives the reasons.
 //!
 //! | rule | module |
 //! |---|---|
@@ -8,7 +9,7 @@
 //! | 3. A reset after lost records leads to the first record that exists. | `resets` |
 //! | 4. A stopped group keeps its offsets. | `stopped` |
 //!
-//! `news` takes the observations of a broker to the group's coordinator. `groups/start_positions.rs` applies the rules to its requests.
+//! `news` sends a broker's observations to the group's coordinator. `groups/start_positions.rs` applies the rules to the group's requests.
 //!
 //! Invariant: a rule only makes a consumer read more. It gives the consumer the first record, or replaces the end with an earlier offset.
 

@@ -15,7 +15,7 @@
 //! | `schedules` | copies the records of topics with `schedule.target` |
 //! | `partitioner` | chooses their partitions in the target |
 //! | `scheduled` | lists and cancels them |
-//! | `scan`, `uncopied` | find them for that: in the database, and in their source |
+//! | `scan`, `uncopied` | find the scheduled records to list or cancel: in the database, and in their source topic |
 //! | `append` | serves the routes whose records are due, in rounds |
 //! | `outgoing`, `producers` | appends each batch exactly once; the idempotent producers for that |
 //! | `permissions` | checks the owners of routes |

@@ -2,10 +2,10 @@
 //!
 //! An alert is sent again in these cases:
 //!
-//! - It has lasted for [`REMINDER_INTERVAL`] since its last message: see [`Entry::change`].
+//! - It has lasted for [`REMINDER_INTERVAL`] since its last message, and is not quiet: see [`Entry::change`].
 //! - It has [become worse](is_worse), or it returns after it has ended or become quiet: see [`Entry::note`].
 //! - It remains after a restore, or `alert.url` has changed: see [`SentAlerts::observe`] and [`SentAlerts::address_to`].
-//! - The receiver has not taken its message. `rounds.rs` has the waits between the attempts.
+//! - The receiver has not taken its message. `rounds.rs` has the waits between the attempts, and the limit on the rate of messages.
 //!
 //! There is no queue of messages. Each entry compares what the operator was told with what is true now, so a receiver that
 //! was down gets one message with everything that it has missed.
