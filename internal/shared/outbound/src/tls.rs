@@ -1,6 +1,7 @@
 //! The authorities that an outgoing connection trusts, and its TLS configuration.
 
 use std::{
+    env,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -23,7 +24,8 @@ pub enum TrustError {
     System,
 }
 
-/// The authorities in a file, or else those of the system. Skips unusable certificates, but needs at least one.
+/// The authorities in a file, or else in `SSL_CERT_FILE`, or else those of the system.
+/// Skips unusable certificates, but needs at least one.
 pub fn trusted(file: Option<&Path>) -> Result<Vec<CertificateDer<'static>>, TrustError> {
     trusted_certificates(file, None)
 }
@@ -33,6 +35,10 @@ pub fn trusted_certificates(
     file: Option<&Path>,
     password: Option<&str>,
 ) -> Result<Vec<CertificateDer<'static>>, TrustError> {
+    // The library skips this file silently if it cannot use it. Only the library reads a directory.
+    let variable =
+        env::var_os("SSL_CERT_FILE").filter(|it| !it.is_empty() && env::var_os("SSL_CERT_DIR").is_none());
+    let file = file.or(variable.as_deref().map(Path::new));
     let fault = |error| file.map_or(TrustError::System, |file| TrustError::File(file.into(), error));
     let mut all = match file {
         Some(file) => Keystore::read(file).and_then(|it| it.intact_trusted(password)).map_err(fault)?,

@@ -15,7 +15,7 @@ use object_store::{
         HttpService,
     },
 };
-use ottla_outbound::{Proxies, client_builder, tls_config, trusted};
+use ottla_outbound::{CertificateFault, Proxies, client_builder, tls_config, trusted};
 use reqwest::{Body, Client, Request};
 
 /// S3 closes a connection after 20 s without a request.
@@ -29,12 +29,15 @@ const LOCAL_SERVICES: [&str; 2] = ["AWS_CONTAINER_CREDENTIALS_FULL_URI", "IDENTI
 pub(super) struct Transport {
     client: Client,
     proxies: Proxies,
+    /// Why no authority is trusted. An endpoint with `http` needs none.
+    trust_fault: Option<String>,
 }
 
 impl Transport {
     pub(super) fn new(variables: &[(String, String)]) -> Self {
-        // An endpoint with `http` needs no authorities.
-        let tls = tls_config(trusted(None).unwrap_or_default());
+        let authorities = trusted(None);
+        let trust_fault = authorities.as_ref().err().map(ToString::to_string);
+        let tls = tls_config(authorities.unwrap_or_default());
         let services = variables.iter().filter(|(name, _)| LOCAL_SERVICES.contains(&name.as_str()));
         let proxies = Proxies::new(variables, &["AWS_PROXY_URL"]).except(services.map(|(_, url)| url.trim()));
         let client = client_builder(tls, Some(proxies.clone()))
@@ -42,12 +45,17 @@ impl Transport {
             .pool_max_idle_per_host(IDLE_CONNECTIONS_MAX)
             .build()
             .expect("no setting of the builder can be invalid");
-        Self { client, proxies }
+        Self { client, proxies, trust_fault }
     }
 
     fn unanswered(&self, error: reqwest::Error) -> HttpError {
         if !error.is_connect() {
             return HttpError::new(HttpErrorKind::Request, error.without_url());
+        }
+        if let Some(fault) = &self.trust_fault
+            && CertificateFault::of(&error).is_some()
+        {
+            return HttpError::new(HttpErrorKind::Connect, io::Error::other(fault.clone()));
         }
         if !error.url().is_some_and(|url| self.proxies.applies_to(url)) {
             return HttpError::new(HttpErrorKind::Connect, error.without_url());
