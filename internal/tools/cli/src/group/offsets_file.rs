@@ -92,7 +92,7 @@ impl Row<'_> {
     fn fields(&self) -> Vec<&str> {
         let fields = self.record.iter().take(COLUMNS_MAX + 1).map(|field| {
             let trimmed = field.trim();
-            if trimmed == field || self.text.contains(&format!("\"{}\"", field.replace('"', "\"\""))) {
+            if trimmed == field || self.has_quoted(field) {
                 field
             } else {
                 // `csv` keeps quotes that follow a blank, as in `"a", "0"`.
@@ -102,10 +102,23 @@ impl Row<'_> {
         fields.collect()
     }
 
-    /// The name of a group may look like a comment.
+    /// Whether quotes enclose the whole field.
+    fn has_quoted(&self, field: &str) -> bool {
+        self.text.contains(&format!("\"{}\"", field.replace('"', "\"\"")))
+    }
+
+    /// The name of a group, a spreadsheet's error and the heading of row numbers may look like a comment.
     fn is_comment(&self, may_begin_with_group: bool) -> bool {
-        (self.text.starts_with('#') || self.text.starts_with("sep="))
-            && !(may_begin_with_group && Columns::WITH_GROUP.read(&self.fields(), b',').is_ok())
+        if !self.text.starts_with('#') && !self.text.starts_with("sep=") {
+            return false;
+        }
+        let fields = self.fields();
+        let is_content = match fields[0] {
+            "#REF!" | "#N/A" | "#NAME?" | "#VALUE!" => true,
+            "#" if matches!(Columns::of_headings(&fields), Ok(Some(_))) => true,
+            _ => may_begin_with_group && Columns::WITH_GROUP.read(&fields, b',').is_ok(),
+        };
+        !is_content
     }
 }
 
@@ -179,7 +192,7 @@ fn parse_for_one(text: &str, wanted: &str) -> Result<Plans, Fault> {
 
 fn parse(text: &str, groups: Groups<'_>) -> Result<Plans, Fault> {
     let mut plans = Plans::new();
-    let mut headed = None;
+    let mut headed: Option<Columns> = None;
     let wanted = match groups {
         Groups::One => None,
         Groups::Named { wanted } => Some(wanted),
@@ -193,13 +206,22 @@ fn parse(text: &str, groups: Groups<'_>) -> Result<Plans, Fault> {
         let number = row.number;
         let is_comment = row.is_comment(groups != Groups::One && headed.is_none());
         // `csv` lets a quote without an end take in the following lines. Only a column with a heading may have line breaks.
-        let may_have_breaks =
-            headed.is_some() && !is_comment && row.text.matches('"').count().is_multiple_of(2);
-        if !may_have_breaks && row.text.contains(LINE_BREAKS) {
+        let may_have_breaks = |field| headed.is_some() && !is_comment && row.has_quoted(field);
+        if row.record.iter().take(COLUMNS_MAX + 1).any(|it| it.contains(LINE_BREAKS) && !may_have_breaks(it))
+        {
             return Err((number, "a quote on this line has no end"));
         }
         let fields = row.fields();
         if is_comment {
+            // In a column of free text, the sign may be part of that text.
+            if headed
+                .is_some_and(|it| it.topic > 0 && it.group != Some(0) && it.read(&fields, separator).is_ok())
+            {
+                return Err((
+                    number,
+                    "this line has an offset, but looks like a comment; delete the line or its #",
+                ));
+            }
             continue;
         } else if fields.len() > COLUMNS_MAX {
             return Err((number, "this line has too many columns"));
@@ -371,6 +393,8 @@ mod tests {
             "GROUP,TOPIC,PARTITION,CURRENT-OFFSET,LOG-END-OFFSET\ng,a,0,1500,1600\ng,b,2,7,9",
             "\u{feff}a,0,1500\r\nb,2,7\r\n",
             "topic,partition,committed,new\na,0,1,1500\nb,2,1,7",
+            "#,topic,partition,offset\n1,a,0,1500\n2,b,2,7",
+            "topic,partition,offset\na,0,1500\n#c,0,1\nb,2,7",
         ] {
             assert_eq!(parse(text).as_ref(), Ok(&expected), "{text:?}");
         }
@@ -402,10 +426,18 @@ mod tests {
             ("a\t0\t1\t\"x\nb\t0\t1\ty\"", 1, "no end"),
             ("a,0,1\n# x,\"y\nb,0,1", 2, "no end"),
             ("a,0,x\nb,0,1", 1, "not a whole number"),
+            ("note,topic,partition,offset\n#1 outage,a,0,1\nlater,a,1,7", 2, "looks like a comment"),
+            ("topic,partition,offset,note\na,0,1,\"5 disk\na,1,7,3\" disk", 2, "no end"),
         ] {
             let found = parse(text).unwrap_err();
             assert!(found.0 == line && found.1.contains(fault), "{text:?}: {found:?}");
         }
+    }
+
+    #[test]
+    fn an_error_of_a_spreadsheet_is_no_comment() {
+        let expected = GroupOffsets::from([(("#REF!".into(), 0), 1500), (("a".into(), 1), 7)]);
+        assert_eq!(parse("#REF!,0,1500\na,1,7"), Ok(expected));
     }
 
     proptest::proptest! {
