@@ -452,3 +452,11 @@ fn a_worker_that_is_process_1_reaps_orphans_and_stops_at_a_signal() {
     let work = format!("unshare --pid --fork --mount-proc ottla queue work q -o plain -- {job} 2>log");
     shell.check(&format!("echo a | ottla produce q -q; {work}; echo $?"), "0\nq\t1\t0\t0\n0");
 }
+
+#[test]
+fn an_unusable_ssl_cert_file_is_named() {
+    Shell::new("127.0.0.1:1").check(
+        "SSL_CERT_FILE=missing.pem ottla queue work q --url https://127.0.0.1:1/",
+        "ottla: cannot use the CA file missing.pem: [..]\n[exit 1]",
+    );
+}

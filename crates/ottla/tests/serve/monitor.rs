@@ -11,6 +11,7 @@ use ottla_testing_internal::{Setup, SimDisk, TestBroker, eventually, scratch_dir
 use crate::http::traffic::{create, produce};
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the monitor samples by the time of the machine")]
 fn a_broker_without_http_and_alerts_warns_that_its_disk_is_filling() {
     let dir = scratch_dir();
     let disk = SimDisk::from_image(SimDisk::recording(dir.path()).image());

@@ -1,6 +1,6 @@
 //! Decides where a group starts in a partition without a valid commit, so that `auto.offset.reset=latest` skips no record.
-//! If no rule applies, the client's `auto.offset.reset` decides. A group's *interest* in a topic begins when the broker first sees that
-//! the group wants to read it. `docs/internals/positions.md` gives the reasons.
+//! If no rule applies, the client's `auto.offset.reset` decides. A group's *interest* in a topic begins when it first subscribes
+//! or commits there. `docs/internals/positions.md` gives the reasons.
 //!
 //! | rule | module |
 //! |---|---|
