@@ -141,6 +141,28 @@ fn a_hanging_bucket_delays_no_start_no_local_read_and_no_retention() {
 }
 
 #[test]
+fn a_deletion_during_a_remote_read_is_no_failure() {
+    simulate(2, |seed| {
+        let (machine, store, logs) = restored(&Machine::new(seed), 1, 40);
+        let log = logs[0];
+        fill(&store, log, 40..60);
+        store.close();
+        machine.sim.stall(Some(""));
+        let store = machine.try_open(None).unwrap();
+        thread::scope(|scope| {
+            let fetch = scope.spawn(|| read(&store, log, 3, 1));
+            let search =
+                scope.spawn(|| block_on(store.log(log).find_by_time(TimeQuery::AtOrAfter(TimestampMs(3)))));
+            pass_seconds(1);
+            store.delete_records(log, Offset(50));
+            let fetched = fetch.join().unwrap();
+            assert!(matches!(fetched, Err(ReadError::OutOfRange { .. })), "{fetched:?}");
+            assert_eq!(search.join().unwrap().unwrap().unwrap().offset, Offset(50));
+        });
+    });
+}
+
+#[test]
 fn only_the_first_read_waits_for_a_failing_bucket_or_object_and_a_condition_names_it() {
     simulate(1, |seed| {
         for (is_whole, hangs) in [(true, true), (true, false), (false, true), (false, false)] {

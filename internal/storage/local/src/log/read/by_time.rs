@@ -507,8 +507,14 @@ fn repeat<T>(log: &LocalLog, mut search: impl FnMut() -> Attempt<T>) -> Attempt<
         if log.is_deleted() {
             return Err(ReadError::Deleted.into());
         }
+        let start = log.bounds().log_start;
+        // A deleted remote file gives the error of an outage.
+        let is_deleted = |error: &io::Error| {
+            error.kind() == ErrorKind::NotFound
+                || RemoteError::is_outage(error) && log.bounds().log_start > start
+        };
         search().map_err(|error| match error {
-            AttemptError::Failed(error) if error.kind() == ErrorKind::NotFound => AttemptError::Moved,
+            AttemptError::Failed(error) if is_deleted(&error) => AttemptError::Moved,
             error => error.described(|error| {
                 let detail = format!("log {}: {error}", log.id()).into();
                 match error.kind() {

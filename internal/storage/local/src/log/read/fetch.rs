@@ -210,6 +210,10 @@ impl Readers {
                     self.suspect(&location.segment);
                     Err(AttemptError::Moved)
                 }
+                // A deleted remote file gives another error.
+                Err(SegmentError::Io(_)) if request.offset < log.bounds().log_start => {
+                    Err(AttemptError::Moved)
+                }
                 Err(error) => Err(self.failure(&location.segment, request.offset, error)),
             },
         })
