@@ -3,15 +3,23 @@
 //!
 //! The work is listed by the task that runs it. Each item names its file.
 //!
-//! Other crates have periodic work too. Their paths are relative to `internal/`, unless they begin with `crates/`.
+//! Other crates have periodic work too, of which this is the main part. An interval is a setting, or a constant in that file.
+//! The paths are relative to `internal/`, unless they begin with `crates/`.
 //!
-//! | work | where it starts |
-//! |---|---|
-//! | flushes, retention, compaction, scrubbing, the check of a full disk, and the backup of one broker | `storage/local/` and `storage/bucket/`; see `docs/internals/storage.md` |
-//! | leases, balancing, merging, retention and scrubbing of a cluster | `membership/` and `upkeep/` in `storage/cluster/src/` |
-//! | the sessions, wills and index of MQTT | `frontends/mqtt/src/run.rs` |
-//! | alerts, and the samples of the console | `broker/monitor/` |
-//! | reloading and renewing certificates, and the keys for tokens | `crates/server/` starts them |
+//! | work | interval | where it is |
+//! |---|---|---|
+//! | checkpoints of one broker | `TICK` | `storage/local/src/checkpoint/mod.rs` |
+//! | its retention, compaction and scrubbing | `log.retention.check.interval.ms`, `log.cleaner.backoff.ms`, `scrub.interval.ms` | `storage/local/src/maintenance/` |
+//! | its backup | `bucket.interval.ms` | `storage/bucket/src/copier/` |
+//! | the lease of its failover | `HEARTBEAT_INTERVAL` | `storage/bucket/src/failover/lease.rs` |
+//! | the heartbeats of a cluster | `HEARTBEAT_INTERVAL` | `storage/cluster/src/membership/heartbeats.rs` |
+//! | its balancing | `cluster.balance.interval.ms` | `storage/cluster/src/membership/balance/` |
+//! | its merging, retention and scrubbing | one for each | `storage/cluster/src/upkeep/` |
+//! | the sessions and wills of MQTT | `TICK` | `frontends/mqtt/src/run.rs` |
+//! | alerts, and the call of their heartbeat | `INTERVAL` | `rounds.rs` and `heartbeat.rs` in `broker/monitor/src/alerts/` |
+//! | the samples of the console | each second | `broker/monitor/src/history/` |
+//! | reloading and renewing certificates | `CHECK_INTERVAL` | `listener_security.rs` and `renewal.rs` in `crates/server/src/` |
+//! | downloading the keys for tokens | `sasl.oauthbearer.jwks.endpoint.refresh.ms` | `crates/server/src/tokens/mod.rs` |
 
 use std::time::Duration;
 
