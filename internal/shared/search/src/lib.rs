@@ -16,6 +16,7 @@
 //! | `analysis` | sizes, keys and skew of a topic |
 
 mod analysis;
+mod boundaries;
 mod encoding;
 pub mod export;
 mod filter;

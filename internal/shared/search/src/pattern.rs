@@ -15,7 +15,13 @@ use regex_syntax::{
     hir::{Hir, HirKind},
 };
 
-use crate::{Host, choose, folded::FoldedPart, looks_like_json, required, unescaped};
+use crate::{
+    Host,
+    boundaries::{self, WithBoundaries},
+    choose,
+    folded::FoldedPart,
+    looks_like_json, required, unescaped,
+};
 
 /// The most characters that a pattern may have, with its counted repetitions written out. This bounds the work for each byte.
 const LETTERS_MAX: usize = 2000;
@@ -23,6 +29,8 @@ const LETTERS_MAX: usize = 2000;
 const SOURCE_BYTES_MAX: usize = 8 << 10;
 const AUTOMATON_BYTES_MAX: usize = 4 << 20;
 const CACHE_BYTES: usize = 512 << 10;
+/// A larger automaton gets no second one for its [`boundaries`], because a small budget must have space for both.
+const DOUBLED_BYTES_MAX: usize = 256 << 10;
 /// The most matches that are reported in one key or value.
 const MATCHES_MAX: usize = 100;
 /// How often escapes are replaced. JSON in a string of other JSON is escaped once more.
@@ -55,6 +63,7 @@ pub struct Pattern {
 pub(crate) enum Matcher {
     Bytes(Box<Finder<'static>>),
     Regex(Regex, Box<Cache>),
+    WithBoundaries(Box<WithBoundaries>),
     /// The second runs only where the first finds the [`required`] text.
     Guarded(Box<[Matcher; 2]>),
     /// The matcher runs only where the part may be.
@@ -166,38 +175,41 @@ impl Matcher {
     /// For a regular expression that a user has written.
     pub(crate) fn guarded(source: &str, ignores_case: bool) -> Result<Self, String> {
         let parsed = parse(source, ignores_case)?;
-        let whole = Self::compile(&parsed)?;
+        let whole = match Self::compile(&parsed)? {
+            Self::Regex(whole, _)
+                if parsed.properties().look_set().contains_word_unicode()
+                    && whole.memory_usage() <= DOUBLED_BYTES_MAX =>
+            {
+                // A search that begins at a literal inside the pattern may pass an earlier place.
+                let relaxed =
+                    build(&boundaries::without(&parsed), meta::Config::new().auto_prefilter(false))?;
+                Self::WithBoundaries(Box::new(WithBoundaries::new(&parsed, whole, relaxed)))
+            }
+            whole => whole,
+        };
         Ok(match required::text(&parsed) {
             Some(text) => Self::Guarded(Box::new([Self::compile(&text)?, whole])),
             None => whole,
         })
     }
 
-    fn regex(source: &str, ignores_case: bool) -> Result<Self, String> {
+    pub(crate) fn regex(source: &str, ignores_case: bool) -> Result<Self, String> {
         Self::compile(&parse(source, ignores_case)?)
     }
 
     fn compile(parsed: &Hir) -> Result<Self, String> {
-        let limits = meta::Config::new()
-            .utf8_empty(false)
-            .which_captures(WhichCaptures::Implicit)
-            .onepass(false)
-            .nfa_size_limit(Some(AUTOMATON_BYTES_MAX))
-            .hybrid_cache_capacity(CACHE_BYTES);
-        let built = Regex::builder().configure(limits).build_from_hir(parsed);
-        let regex = built.map_err(|error| match error.size_limit() {
-            Some(_) => r"the pattern is too large; [0-9a-zA-Z_] takes less memory than \w".into(),
-            None => format!("the pattern cannot be used: {}", error.source().unwrap_or(&error)),
-        })?;
+        let regex = build(parsed, meta::Config::new())?;
         let cache = Box::new(regex.create_cache());
         Ok(Self::Regex(regex, cache))
     }
 
     /// The most memory that it holds while it searches.
     pub(crate) fn memory(&self) -> usize {
+        let of_regex = |regex: &Regex| 3 * regex.memory_usage() + 2 * CACHE_BYTES;
         match self {
             Self::Bytes(finder) => finder.needle().len(),
-            Self::Regex(regex, _) => 3 * regex.memory_usage() + 2 * CACHE_BYTES,
+            Self::Regex(regex, _) => of_regex(regex),
+            Self::WithBoundaries(it) => of_regex(&it.whole.0) + of_regex(&it.relaxed.0),
             Self::Guarded(both) => both.iter().map(Self::memory).sum(),
             Self::Folded(both) => LETTERS_MAX + both.1.memory(),
         }
@@ -208,13 +220,19 @@ impl Matcher {
             Self::Guarded(both) => both.iter_mut().all(|it| it.is_in(bytes)),
             Self::Folded(both) => both.0.may_be_in(bytes) && both.1.is_in(bytes),
             Self::Bytes(finder) => finder.find(bytes).is_some(),
+            Self::WithBoundaries(it) => it.is_in(bytes),
             Self::Regex(regex, cache) => {
                 regex.search_half_with(cache, &Input::new(bytes).earliest(true)).is_some()
             }
         }
     }
 
-    fn matches(&mut self, bytes: &[u8]) -> Vec<Range<usize>> {
+    pub(crate) fn matches(&mut self, bytes: &[u8]) -> Vec<Range<usize>> {
+        let of_regex = |regex: &Regex, cache: &mut Cache| {
+            let all =
+                Searcher::new(Input::new(bytes)).into_matches_iter(|it| Ok(regex.search_with(cache, it)));
+            Vec::from_iter(all.infallible().take(MATCHES_MAX).map(|it| it.range()))
+        };
         let mut found = match self {
             Self::Folded(both) => both.1.matches(bytes),
             Self::Guarded(both) => {
@@ -227,15 +245,31 @@ impl Matcher {
             Self::Bytes(finder) => Vec::from_iter(
                 finder.find_iter(bytes).take(MATCHES_MAX).map(|at| at..at + finder.needle().len()),
             ),
-            Self::Regex(regex, cache) => {
-                let all =
-                    Searcher::new(Input::new(bytes)).into_matches_iter(|it| Ok(regex.search_with(cache, it)));
-                Vec::from_iter(all.infallible().take(MATCHES_MAX).map(|it| it.range()))
+            Self::Regex(regex, cache) => of_regex(regex, cache),
+            Self::WithBoundaries(it) => {
+                if it.is_in(bytes) {
+                    of_regex(&it.whole.0, &mut it.whole.1)
+                } else {
+                    Vec::new()
+                }
             }
         };
         found.retain(|it| !it.is_empty());
         found
     }
+}
+
+fn build(parsed: &Hir, config: meta::Config) -> Result<Regex, String> {
+    let limits = config
+        .utf8_empty(false)
+        .which_captures(WhichCaptures::Implicit)
+        .onepass(false)
+        .nfa_size_limit(Some(AUTOMATON_BYTES_MAX))
+        .hybrid_cache_capacity(CACHE_BYTES);
+    Regex::builder().configure(limits).build_from_hir(parsed).map_err(|error| match error.size_limit() {
+        Some(_) => r"the pattern is too large; [0-9a-zA-Z_] takes less memory than \w".into(),
+        None => format!("the pattern cannot be used: {}", error.source().unwrap_or(&error)),
+    })
 }
 
 fn parse(source: &str, ignores_case: bool) -> Result<Hir, String> {

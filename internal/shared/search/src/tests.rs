@@ -111,6 +111,35 @@ fn a_regular_expression_first_looks_for_a_text_that_it_needs() {
 }
 
 #[test]
+fn word_boundaries_match_as_in_a_plain_search() {
+    let sources = [
+        r"\b\d{2}\b",
+        r"\b\d \d\b",
+        r"\B\d+\b",
+        r"\b[aé]{1,300}\b",
+        r"(?:\b|1)+é\B",
+        r"\b{start}.\b{end}|^\d$",
+        r"\b.*\d\b",
+        r"\b",
+        r"\B$",
+    ];
+    let pieces = ["1", "٣", "a", "é", "東", " ", "—", "\n"].map(str::as_bytes);
+    let pieces = [&pieces[..], &[&b"\xff"[..]]].concat();
+    let texts = prop::collection::vec(prop::sample::select(pieces), 0..16).prop_map(|it| it.concat());
+    let mut runner = proptest::test_runner::TestRunner::deterministic();
+    for source in sources {
+        let mut quick = pattern::Matcher::guarded(source, false).unwrap();
+        assert!(format!("{quick:?}").contains("WithBoundaries"), "{source}");
+        let mut plain = pattern::Matcher::regex(source, false).unwrap();
+        for _ in 0..500 {
+            let text = proptest::strategy::ValueTree::current(&texts.new_tree(&mut runner).unwrap());
+            assert_eq!(quick.is_in(&text), plain.is_in(&text), "{source} in {text:?}");
+            assert_eq!(quick.matches(&text), plain.matches(&text), "{source} in {text:?}");
+        }
+    }
+}
+
+#[test]
 fn a_filter_reports_json_that_it_cannot_parse() {
     struct Reported(bool);
     impl Host for Reported {
