@@ -121,7 +121,14 @@ impl<W: Write> Write for Cell<'_, W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let text = str::from_utf8(bytes).map_err(io::Error::other)?;
         let mut written = 0;
-        for (at, letter) in text.char_indices() {
+        let mut at = 0;
+        loop {
+            // Other characters matter only where a formula could start.
+            if !self.could_start_formula {
+                let is_plain = |byte: &&u8| !matches!(byte, b'"' | b';' | b'\t' | b'\r' | b'\n');
+                at += bytes[at..].iter().take_while(is_plain).count();
+            }
+            let Some(letter) = text[at..].chars().next() else { break };
             let is_formula = self.could_start_formula && "=+-@＝＋－＠".contains(letter);
             self.is_guarded |= is_formula;
             if is_formula || letter == '"' {
@@ -133,6 +140,7 @@ impl<W: Write> Write for Cell<'_, W> {
                 || letter.is_whitespace() || letter.is_control() || "\"\u{feff}".contains(letter);
             self.could_start_formula =
                 matches!(letter, ';' | '\t' | '\r' | '\n') || self.could_start_formula && is_skipped();
+            at += letter.len_utf8();
         }
         self.out.write_all(&bytes[written..]).map(|()| bytes.len())
     }
