@@ -10,6 +10,7 @@
 //! | `request`, `reply` | what a handler gets and returns |
 //! | `body`, `memory` | read a body, and take memory from the budget |
 //! | `services` | the state that all requests share, with the monitor and the `searches` |
+//! | `kept_batches` | the decompressed batches for the next page of a search |
 //! | `api` | the handlers: topics, records, groups, settings, and the monitor's reports |
 //! | `cluster` | the parts of an answer that other brokers have |
 //! | `forward`, `peer_service` | pass a client's request to other brokers, and answer their calls |
@@ -33,6 +34,7 @@ mod error_page;
 mod forward;
 mod front;
 mod guard;
+mod kept_batches;
 mod login;
 mod long_poll;
 mod memory;

@@ -14,7 +14,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::reply::Error;
+use crate::{kept_batches::KeptBatches, reply::Error};
 
 /// How long a search waits for a permit. A client that does not read loses its permit sooner.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -88,6 +88,7 @@ pub(crate) struct Searches {
     pub(crate) turn: Arc<Semaphore>,
     pub(crate) schemas: Schemas,
     pub(crate) large_lines: Budget,
+    pub(crate) kept_batches: KeptBatches,
     pub(crate) broker: Arc<Broker>,
 }
 
@@ -99,6 +100,7 @@ impl Searches {
             turn: Arc::new(Semaphore::new(1)),
             schemas: Schemas::new(&settings),
             large_lines: Budget::new(settings.memory.search_lines),
+            kept_batches: KeptBatches::default(),
             broker: broker.clone(),
         }
     }

@@ -126,6 +126,32 @@ fn partitions_are_merged_by_time_and_cursors_miss_nothing() {
 }
 
 #[test]
+fn downloads_and_pages_merge_large_compressed_batches() {
+    // The later values need escapes, so their lines are much longer than a step expects.
+    for memory in ["32MiB", "256MiB"] {
+        let web = Web::start(&["--memory", memory]);
+        create(&web, "t", 4, json!({"retention.ms": -1}));
+        for partition in 0..4 {
+            let mut batch = BatchBuilder::new();
+            for time in (partition..6000_i64).step_by(4) {
+                let padding = if time < 3000 { "x" } else { "\u{1}" }.repeat(500);
+                let value = format!("{}{padding}", time.wrapping_mul(0x1e37_79b9_7f4a_7c15));
+                let value = Some(value.as_bytes());
+                batch.push(&NewRecord { timestamp: TimestampMs(time), value, ..Default::default() }).unwrap();
+            }
+            let mut zstd = ottla_records::Compressor::new(Compression::Zstd).unwrap();
+            store(&web, partition as i32, Records::Bytes(batch.build_compressed(&mut zstd).unwrap()), None);
+        }
+        let times =
+            |query| Vec::from_iter(lines(&web, "t", query).map(|it| it["timestamp"].as_i64().unwrap()));
+        assert_eq!(times("format=jsonl"), Vec::from_iter(0..6000));
+        assert_eq!(times("format=jsonl&order=newest&limit=5000"), Vec::from_iter((1000..6000).rev()));
+        assert_eq!(paged(&web, "order=oldest&limit=900", "time"), Vec::from_iter(0..6000));
+        assert_eq!(paged(&web, "order=newest&limit=900", "time"), Vec::from_iter((0..6000).rev()));
+    }
+}
+
+#[test]
 fn a_search_keeps_within_its_times_and_goes_on_after_its_last_page() {
     let web = Web::start(&[]);
     create(&web, "t", 1, json!({"retention.ms": -1}));

@@ -30,6 +30,9 @@ const HEADER_BYTES: usize = 5;
 /// Gets each record with its batch. To skip unreadable records, it continues.
 type Visitor<'a> = dyn FnMut(Result<(&Record<'_>, &RecordBatch), Unreadable>) -> ControlFlow<()> + 'a;
 
+/// May return the same batch without compression. The read then takes the records from there.
+type PlainCopy<'a> = dyn FnMut(&mut Worker, &RecordBatch) -> Option<RecordBatch> + 'a;
+
 #[derive(Clone)]
 pub struct RecordReader {
     workers: RecordWorkers,
@@ -85,7 +88,7 @@ impl RecordReader {
         let mut bytes = 0;
         let mut cursor = Cursor { reader: self.clone(), log: log.clone(), read, rest };
         let mut fill = move |worker: &mut Worker, thread| {
-            let covered = cursor.advance(worker, thread, &mut |found| {
+            let covered = cursor.advance(worker, thread, &mut |_, _| None, &mut |found| {
                 match found.map(|(record, _)| (record, convert(record))) {
                     Ok((_, None)) => page.rejected += 1,
                     Ok((record, Some(item))) => {
@@ -116,19 +119,24 @@ impl RecordReader {
     }
 
     /// Visits the records of a read that are within `offsets`, on the caller's thread. It takes the pools' memory only if the
-    /// caller's own worker has too little. The visitor must wait for no client and no log.
+    /// caller's own worker has too little. The visitor must wait for no client and no log. Only the caller's worker asks for a
+    /// `plain_copy` of each batch.
     pub fn visit_blocking(
         &self,
         own: &mut Worker,
         log: &Arc<dyn Log>,
         read: VisibleRead,
         offsets: Range<Offset>,
+        plain_copy: &mut PlainCopy<'_>,
         visitor: &mut Visitor<'_>,
     ) -> Result<Covered, ReadError> {
         let mut cursor = Cursor { reader: self.clone(), log: log.clone(), read, rest: offsets };
-        let mut job = |worker: &mut Worker| cursor.advance(worker, Thread::Blocking, visitor);
-        Ok(match job(own) {
-            Err(AttemptError::NeedsLargerJob) => self.workers.run_blocking(usize::MAX, job)?,
+        Ok(match cursor.advance(own, Thread::Blocking, plain_copy, visitor) {
+            Err(AttemptError::NeedsLargerJob) => {
+                let job =
+                    |worker: &mut Worker| cursor.advance(worker, Thread::Blocking, &mut |_, _| None, visitor);
+                self.workers.run_blocking(usize::MAX, job)?
+            }
             covered => covered?,
         })
     }
@@ -173,12 +181,13 @@ impl Cursor {
         &mut self,
         worker: &mut Worker,
         thread: Thread,
+        plain_copy: &mut PlainCopy<'_>,
         visitor: &mut Visitor<'_>,
     ) -> Result<Covered, AttemptError> {
         let bytes = self.read.bytes();
         let covered = match worker.take(bytes) {
             Ok(()) => {
-                let covered = self.visit_batches(worker, thread, visitor);
+                let covered = self.visit_batches(worker, thread, plain_copy, visitor);
                 worker.give_back(bytes);
                 covered
             }
@@ -203,6 +212,7 @@ impl Cursor {
         &mut self,
         worker: &mut Worker,
         thread: Thread,
+        plain_copy: &mut PlainCopy<'_>,
         visitor: &mut Visitor<'_>,
     ) -> Result<Covered, AttemptError> {
         let mut batches = self.read.load()?;
@@ -219,7 +229,8 @@ impl Cursor {
             } else if thread == Thread::Network && header.compression() != Ok(Compression::None) {
                 return Err(AttemptError::NeedsLargerJob);
             }
-            let visited = worker.for_each(&batch, self.rest.start, &mut |found| {
+            let plain = plain_copy(worker, &batch);
+            let visited = worker.for_each(plain.as_ref().unwrap_or(&batch), self.rest.start, &mut |found| {
                 flow = match found {
                     Ok(record) if record.offset >= self.rest.end => ControlFlow::Break(()),
                     Ok(record) => {

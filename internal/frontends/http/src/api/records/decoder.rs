@@ -117,7 +117,8 @@ impl Decoder {
 
     /// Call it before the key or the value of a record is decoded.
     pub(super) fn begin(&mut self, record: &Record<'_>) {
-        self.headers = schema_headers(record).map(|it| it.map(Vec::from));
+        let [of_key, of_value] = schema_headers(record);
+        self.headers = [of_key.map(Vec::from), of_value.map(Vec::from)];
     }
 
     /// Gives back the memory that has grown during a step.

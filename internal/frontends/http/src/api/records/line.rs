@@ -6,6 +6,7 @@ use std::{
 };
 
 use base64::{display::Base64Display, engine::general_purpose::STANDARD};
+use bytes::Bytes;
 use ottla_budget::{Budget, Reservation};
 use ottla_records::Record;
 use ottla_schema::SchemaName;
@@ -24,6 +25,8 @@ const DATA_BYTES_MAX: usize = 16 << 10;
 const FRAME_BYTES: usize = 256;
 /// Longer lines have their own pool, because a record can exceed the memory for responses.
 const LARGE_BYTES: usize = 1 << 20;
+/// Short lines go to the client in pieces of up to this size, because each piece has a fixed cost.
+const PIECE_BYTES: usize = 32 << 10;
 
 /// A record to send.
 pub(super) struct Found<'a> {
@@ -64,6 +67,39 @@ pub(super) fn of(
         }
         line => Ok(line),
     }
+}
+
+/// Joins short lines to pieces. A piece takes over the memory of its lines.
+pub(super) fn joined(lines: impl Iterator<Item = Result<Line, Error>>) -> Result<Vec<Bytes>, Error> {
+    let mut pieces = Vec::new();
+    let mut piece = Vec::new();
+    let mut bytes = 0;
+    for line in lines {
+        let line = line?;
+        if bytes + line.memory_bytes() > PIECE_BYTES {
+            pieces.extend(take_piece(&mut piece));
+            bytes = 0;
+        }
+        bytes += line.memory_bytes();
+        piece.push(line);
+    }
+    pieces.extend(take_piece(&mut piece));
+    Ok(pieces)
+}
+
+/// If there are several lines, they must be short, so that their memory is from the same pool.
+fn take_piece(lines: &mut Vec<Line>) -> Option<Bytes> {
+    let len: usize = lines.iter().map(|it| it.bytes.len()).sum();
+    let mut lines = lines.drain(..);
+    let mut first = lines.next()?;
+    first.bytes.reserve_exact(len - first.bytes.len());
+    for line in lines {
+        first.bytes.extend_from_slice(&line.bytes);
+        if let (Some(held), Some(more)) = (&mut first.held, line.held) {
+            held.merge(more);
+        }
+    }
+    Some(Bytes::from_owner(first))
 }
 
 fn in_format(
@@ -118,6 +154,11 @@ impl Line {
     pub(super) fn mark_transaction(&mut self, word: &str) -> Result<(), Error> {
         self.bytes.truncate(self.bytes.len() - "}\n".len());
         writeln!(self, r#","transaction":"{word}"}}"#).map_err(write_error)
+    }
+
+    /// The bytes that it has reserved.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.held.as_ref().map_or(0, Reservation::bytes)
     }
 
     /// Fails with `OutOfMemory` if the line can never have this length, and with `ResourceBusy` if memory is short now.
@@ -205,10 +246,16 @@ impl Line {
 
 impl Write for Line {
     fn write(&mut self, more: &[u8]) -> io::Result<usize> {
+        self.write_all(more).map(|()| more.len())
+    }
+
+    #[inline]
+    fn write_all(&mut self, more: &[u8]) -> io::Result<()> {
         if self.bytes.len() + more.len() > self.bytes.capacity() {
             self.grow(self.bytes.len() + more.len())?;
         }
-        self.bytes.write(more)
+        self.bytes.extend_from_slice(more);
+        Ok(())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -225,6 +272,23 @@ impl AsRef<[u8]> for Line {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn short_lines_become_few_pieces_that_hold_their_memory() {
+        let memory = Arc::new(LineMemory { responses: Budget::new(8 << 20), large: Budget::new(8 << 20) });
+        let text = |number: usize| format!("{number}\n").repeat(if number == 500 { LARGE_BYTES } else { 1 });
+        let lines = (0..1000).map(|number| {
+            let mut line = Line::new(memory.clone(), usize::MAX);
+            line.grow(FRAME_BYTES).unwrap();
+            line.write_all(text(number).as_bytes()).unwrap();
+            Ok(line)
+        });
+        let pieces = joined(lines).unwrap();
+        assert_eq!((pieces.len(), memory.responses.used()), (9, 999 * FRAME_BYTES));
+        assert!(pieces.concat() == String::from_iter((0..1000).map(text)).as_bytes());
+        drop(pieces);
+        assert_eq!([memory.responses.used(), memory.large.used(), Arc::strong_count(&memory)], [0, 0, 1]);
+    }
 
     #[test]
     fn a_line_says_whether_waiting_for_memory_can_help() {

@@ -5,14 +5,15 @@
 //! | `options` | the parameters, and the cursor |
 //! | `source` | the topic, and the partitions of other brokers |
 //! | `search` | merges the matches of all partitions by time |
+//! | `step_size` | how many lines a step builds |
 //! | `scan` | finds the next matches in one partition, in either direction |
 //! | `reader` | the reads of a step. The engine's `RecordReader` opens their records |
 //! | `judge`, `decoder`, `line` | whether a record matches, its decoding, and its line. The rules are in `ottla-search` |
 //! | `own_schemas` | the schema of a record in the broker's registry |
 //! | `sender` | the lines of progress, and the last line |
 //!
-//! A search runs in short steps on other threads. Between steps it holds no thread and no records, only offsets. So a slow
-//! client delays nobody, and a search ends with its connection.
+//! A search runs in short steps on other threads. Between steps it holds no thread and no records, only offsets and its
+//! unsent lines. So a slow client delays nobody, and a search ends with its connection.
 
 mod decoder;
 mod judge;
@@ -24,6 +25,7 @@ mod scan;
 mod search;
 mod sender;
 mod source;
+mod step_size;
 
 use std::{panic::resume_unwind, thread, time::Duration};
 
@@ -149,14 +151,7 @@ impl Searches {
         permit: SearchPermit,
     ) -> Answer {
         let format = options.format;
-        let search = Search::new(
-            options,
-            topic,
-            judge,
-            self.broker.clone(),
-            self.large_lines.clone(),
-            source.reads_at_once(),
-        )?;
+        let search = Search::new(options, topic, judge, &self, source.reads_at_once())?;
         let reply = Reply::lines(async move |lines| {
             let sender = Sender { lines, format };
             let mut last = search.progress();

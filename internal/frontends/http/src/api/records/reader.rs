@@ -20,6 +20,7 @@ use ottla_storage::{
 use tokio::runtime::Handle;
 
 use crate::{
+    kept_batches::KeptBatches,
     memory::{reserve, try_reserve},
     reply::Error,
 };
@@ -44,6 +45,8 @@ pub(super) struct Reader<'a> {
     record_bytes: u64,
     pub(super) missed: Missed,
     ahead: Vec<ReadAhead>,
+    /// If the search is likely to return to a batch in which a read begins.
+    kept_batches: Option<KeptBatches>,
 }
 
 /// The records that reads have not found, or have left out.
@@ -65,7 +68,12 @@ struct ReadAhead {
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(broker: &'a Broker, topic: &'a Topic, isolation: Isolation) -> Result<Self, Error> {
+    pub(super) fn new(
+        broker: &'a Broker,
+        topic: &'a Topic,
+        isolation: Isolation,
+        kept_batches: Option<KeptBatches>,
+    ) -> Result<Self, Error> {
         let bytes = (broker.memory().spare() / 4).clamp(WORKER_BYTES.0, WORKER_BYTES.1);
         Ok(Self {
             topic,
@@ -76,16 +84,18 @@ impl<'a> Reader<'a> {
             record_bytes: RECORD_BYTES,
             missed: Missed::default(),
             ahead: Vec::new(),
+            kept_batches,
         })
     }
 
-    /// Reads some batches from the start of `wanted`. Calls `each` with their records in `useful`, which includes `wanted`.
+    /// Reads some batches from the start of `wanted`. Calls `each` with their records in `useful`, which includes `wanted`,
+    /// until it breaks.
     pub(super) fn read(
         &mut self,
         partition: usize,
         wanted: Range<i64>,
         useful: Range<i64>,
-        each: &mut dyn FnMut(&Record<'_>, &RecordBatch),
+        each: &mut dyn FnMut(&Record<'_>, &RecordBatch) -> ControlFlow<()>,
     ) -> Result<Covered, Error> {
         let read = match self.ahead.iter().position(|it| it.wanted == (partition, wanted.clone())) {
             Some(at) => self.ahead.swap_remove(at).read,
@@ -98,17 +108,24 @@ impl<'a> Reader<'a> {
         let useful = Offset(useful.start)..Offset(useful.end);
         let reader = self.broker.reader();
         let mut invalid = None;
-        let covered = reader.visit_blocking(&mut self.worker, log, read, useful, &mut |found| {
-            match found {
-                Ok((record, batch)) => each(record, batch),
-                Err(it) if it.is_too_large() => _ = self.missed.too_large.get_or_insert(it.to_string()),
-                Err(it) => {
-                    invalid = Some(it);
-                    return ControlFlow::Break(());
+        let mut plain_copy = |worker: &mut Worker, batch: &RecordBatch| {
+            let begins_inside = batch.header().base_offset.0 < wanted.start;
+            let bytes_max = if begins_inside { plenty(self.broker) } else { 0 };
+            let place = (self.topic.id, partition);
+            self.kept_batches.as_ref()?.plain_copy(place, batch, worker, self.broker.memory(), bytes_max)
+        };
+        let covered =
+            reader.visit_blocking(&mut self.worker, log, read, useful, &mut plain_copy, &mut |found| {
+                match found {
+                    Ok((record, batch)) => return each(record, batch),
+                    Err(it) if it.is_too_large() => _ = self.missed.too_large.get_or_insert(it.to_string()),
+                    Err(it) => {
+                        invalid = Some(it);
+                        return ControlFlow::Break(());
+                    }
                 }
-            }
-            ControlFlow::Continue(())
-        })?;
+                ControlFlow::Continue(())
+            })?;
         if let Some(invalid) = invalid {
             return Err(Error::new(StatusCode::INTERNAL_SERVER_ERROR, format!("cannot read {invalid}")));
         }
@@ -178,6 +195,11 @@ impl Missed {
         self.deleted = self.deleted.or(later.deleted);
         self.has_gaps |= later.has_gaps;
     }
+}
+
+/// The bytes that a search may take only to save work. All searches together leave the memory above the level that counts as low.
+pub(super) fn plenty(broker: &Broker) -> usize {
+    broker.memory().free().saturating_sub(broker.settings().memory.http_responses_low) / 3
 }
 
 /// A word for a batch that a consumer of committed records does not get.

@@ -3,7 +3,11 @@
 //! A log can only be read forwards. So a scan reads windows of offsets, and for the newest records first, each window ends
 //! where the previous one began. Windows start small and grow, which also gets them quickly through the gaps of compaction.
 
-use std::{collections::VecDeque, mem, ops::Range};
+use std::{
+    collections::VecDeque,
+    mem,
+    ops::{ControlFlow, Range},
+};
 
 use ottla_records::Record;
 use ottla_storage::gaps::Gaps;
@@ -235,7 +239,7 @@ impl Scan {
                 } else {
                     judge.verdict(self.partition, record)
                 };
-                window.add(record, verdict, options, hits_max);
+                window.add(record, verdict, options, hits_max)
             });
             judge.check_time()?;
             let (covered, bytes) = match covered {
@@ -255,19 +259,26 @@ impl Scan {
 }
 
 impl Window {
-    fn add(&mut self, record: &Record<'_>, verdict: Verdict, options: &Options, hits_max: usize) {
+    /// Breaks if no later record can become a hit.
+    fn add(
+        &mut self,
+        record: &Record<'_>,
+        verdict: Verdict,
+        options: &Options,
+        hits_max: usize,
+    ) -> ControlFlow<()> {
         let time = record.timestamp.0;
         let before = self.counts;
         self.counts.records = before.records.saturating_add(1);
         self.counts.unparsed = before.unparsed.saturating_add((verdict == Verdict::Unparsed).into());
         self.times = Some((self.times.map_or(time, |it| it.0), time));
         if verdict != Verdict::Send {
-            return;
+            return ControlFlow::Continue(());
         }
         if self.hits.len() == hits_max {
             self.overflows = true;
             if !options.newest_first {
-                return;
+                return ControlFlow::Break(());
             }
             self.hits.pop_front();
         }
@@ -277,5 +288,6 @@ impl Window {
             len: line::expected_len(record, options.format),
             before,
         });
+        ControlFlow::Continue(())
     }
 }

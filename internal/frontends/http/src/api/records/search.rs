@@ -3,36 +3,52 @@
 //! A step first selects matches, of which it knows only offset and time, and then reads those records again. So its memory
 //! does not grow with the number of partitions times the size of a record.
 
-use std::{collections::BinaryHeap, mem, ops::Range, sync::Arc, time::Duration};
+use std::{
+    collections::BinaryHeap,
+    mem,
+    ops::{ControlFlow, Range},
+    sync::Arc,
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use ottla_budget::{Budget, Reservation};
+use ottla_budget::Reservation;
 use ottla_engine::{Broker, Topic, topics::read::Isolation};
 use ottla_monitor::known_bounds;
-use ottla_records::{Offset, TimestampMs};
+use ottla_records::{BatchHeader, Offset, TimestampMs};
 use ottla_storage::TimeQuery;
 use serde_json::{Value, json};
 use tokio::{runtime::Handle, time::Instant};
 
 use super::{
     judge::Judge,
-    line::{self, Found, LineMemory},
+    line::{self, Found, Line, LineMemory},
     options::{Options, Start},
-    reader::{Missed, Reader, transaction_mark},
+    reader::{Missed, Reader, plenty, transaction_mark},
     scan::{Hit, RENEWALS_MAX, Scan},
+    step_size::{StepCost, StepSize, USUAL_BYTES},
 };
-use crate::{memory::reserve, reply::Error};
+use crate::{
+    kept_batches::KeptBatches,
+    memory::{reserve, try_reserve},
+    reply::Error,
+    searches::Searches,
+};
 
-/// A step ends after this time, or when its lines have a size between these. The size follows the free memory, because a slow
-/// client keeps the lines.
+/// A step ends when its lines have their [size](StepSize), or after this time. A step that has grown gets a multiple of the time.
 const STEP_TIME: Duration = Duration::from_millis(50);
-const STEP_BYTES: (usize, usize) = (16 << 10, 256 << 10);
+const STEP_TIMES_MAX: usize = 5;
 /// A step needs at least this much memory for its reads and codecs.
 const WORK_BYTES: usize = 3 << 20;
 /// In all partitions together, one match may wait for this many bytes of a step. Each partition may have a few more.
 const BYTES_PER_HIT: usize = 64;
 const HITS_PER_PARTITION: usize = 4;
+/// The same for a step that has grown.
+const GROWN_BYTES_PER_HIT: usize = 256;
+/// The memory of a line in the lists of a step. [`WORK_BYTES`] includes it for the lines of a usual step.
+const LISTED_BYTES: usize = size_of::<Option<(Line, usize, BatchHeader)>>() + 3 * size_of::<Selected>();
+const USUAL_LINES: usize = 1024;
 
 /// How a search goes on after a step.
 pub(super) enum Status {
@@ -59,6 +75,7 @@ pub(super) struct Search {
     selected: Vec<Selected>,
     broker: Arc<Broker>,
     line_memory: Arc<LineMemory>,
+    kept_batches: KeptBatches,
     reads_at_once: usize,
     /// The offsets that open transactions hide, and the first partition that has some.
     hidden: (i64, usize),
@@ -71,22 +88,28 @@ pub(super) struct Search {
     may_lack_keys: bool,
     /// Whether it has left out [later segments](start_of_later_segments).
     skips_segments: bool,
-    /// The size of the lines at which the current step ends.
-    step_bytes: usize,
-    /// For `scans` and `judge`.
+    step_size: StepSize,
+    /// For `scans`, `selected` and `judge`.
     held: Option<Reservation>,
 }
 
-/// A match to send: its partition, its offset, and its index among the lines of the step.
-type Selected = (usize, i64, usize);
+/// A match to send.
+struct Selected {
+    partition: usize,
+    offset: i64,
+    /// About the length of its line.
+    len: usize,
+}
+
+/// The partition and the offset of a match, and its index among the lines of the step.
+type Place = (usize, i64, usize);
 
 impl Search {
     pub(super) fn new(
         options: Options,
         topic: &Topic,
         judge: Judge,
-        broker: Arc<Broker>,
-        large_lines: Budget,
+        searches: &Searches,
         reads_at_once: usize,
     ) -> Result<Self, Error> {
         let mut scans = Vec::new();
@@ -122,7 +145,12 @@ impl Search {
         }
         let seeks = options.earliest.is_some() || time_to_skip_to(&options).is_some();
         let time_lookups = if seeks { scans.len() } else { 0 };
+        let broker = searches.broker.clone();
+        let large = searches.large_lines.clone();
         let mut search = Self {
+            // Only a file may get the lines of a step in parts, because it has no cursor.
+            step_size: StepSize::new(options.format.is_file()),
+            kept_batches: searches.kept_batches.clone(),
             options,
             judge,
             scans,
@@ -131,7 +159,7 @@ impl Search {
             ends: 0,
             sent: 0,
             selected: Vec::new(),
-            line_memory: Arc::new(LineMemory { responses: broker.memory().clone(), large: large_lines }),
+            line_memory: Arc::new(LineMemory { responses: broker.memory().clone(), large }),
             broker,
             reads_at_once,
             hidden: (0, 0),
@@ -140,7 +168,6 @@ impl Search {
             renewals: 0,
             may_lack_keys: false,
             skips_segments: false,
-            step_bytes: STEP_BYTES.0,
             held: None,
         };
         search.ends = search.ends_now(topic);
@@ -175,8 +202,8 @@ impl Search {
     /// Searches for a moment, and returns the lines of the next records. This blocks. After the outer error, the previous
     /// [`progress`](Self::progress) counts. The inner one follows the lines. After either, another step can try again.
     pub(super) fn step(&mut self, topic: &Topic) -> Result<(Vec<Bytes>, Result<Status, Error>), Error> {
-        let deadline = Instant::now() + STEP_TIME;
-        if !self.seek(topic, deadline)? {
+        let start = Instant::now();
+        if !self.seek(topic, start + STEP_TIME)? {
             return Ok((Vec::new(), Ok(Status::Searching)));
         }
         if self.options.follows {
@@ -189,7 +216,9 @@ impl Search {
             }
         }
         let spare = self.broker.memory().spare().saturating_sub(WORK_BYTES);
-        self.step_bytes = (spare / 16).clamp(STEP_BYTES.0, STEP_BYTES.1);
+        self.step_size.begin(spare, plenty(&self.broker));
+        let deadline =
+            start + STEP_TIME * (self.step_size.bytes / USUAL_BYTES.1).clamp(1, STEP_TIMES_MAX) as u32;
         // The lists of hits may have twice the capacity that they need.
         let had = self.held.as_ref().map_or(0, Reservation::bytes);
         let mut held =
@@ -198,6 +227,9 @@ impl Search {
             held.merge(earlier);
         }
         let found = self.find(topic, deadline);
+        if found.as_ref().is_err_and(|it| it.is_short_of_memory) {
+            self.step_size.back_off();
+        }
         for scan in self.scans.iter_mut().filter(|it| it.hits.is_empty()) {
             scan.hits.shrink_to_fit();
         }
@@ -214,7 +246,10 @@ impl Search {
     ) -> Result<(Vec<Bytes>, Result<Status, Error>), Error> {
         let broker = self.broker.clone();
         let _decoding = self.judge.decoder.reserve()?;
-        let mut reader = Reader::new(&broker, topic, self.options.isolation)?;
+        let is_later_step = self.options.continues || self.sent > 0;
+        let keeps_batches = is_later_step && !self.options.follows && !self.options.format.is_file();
+        let kept_batches = keeps_batches.then(|| self.kept_batches.clone());
+        let mut reader = Reader::new(&broker, topic, self.options.isolation, kept_batches)?;
         let mut selected = mem::take(&mut self.selected);
         let status = if selected.is_empty() {
             self.select(topic, &mut reader, deadline, &mut selected)
@@ -223,14 +258,25 @@ impl Search {
         };
         // A line tells by itself why it is not decoded, and that hides no match.
         let failure = self.judge.decoder.failure.take();
-        let lines = self.lines(topic, &mut reader, &mut selected);
+        // The matches of a larger step that has failed may take several steps.
+        let wanted = if self.options.format.is_file() {
+            fitting(&selected, self.step_size.bytes)
+        } else {
+            selected.len()
+        };
+        let lines = self.lines(topic, &mut reader, &selected[..wanted]);
         self.judge.decoder.failure = failure;
         self.judge.decoder.release();
         self.missed.add(reader.missed);
-        let wanted = selected.len();
-        let lines = lines.inspect_err(|_| self.selected = selected)?;
+        self.selected = selected;
+        let (lines, cost) = lines?;
+        self.selected.drain(..wanted);
+        if self.selected.is_empty() {
+            self.selected.shrink_to_fit();
+        }
+        self.step_size.learn(&cost);
         // A match that was removed meanwhile does not count towards the limit.
-        let removed = wanted - lines.len();
+        let removed = wanted - cost.sent;
         self.sent -= removed;
         let goes_on =
             removed > 0 || (matches!(status, Ok(Status::Complete)) && self.follow_compaction(topic));
@@ -430,15 +476,18 @@ impl Search {
         ends.fold(0, |sum, it| sum.saturating_add(it.end))
     }
 
-    /// The memory of `scans` and `judge`, if each scan can hold at least this many hits.
+    /// The memory of `scans`, `selected` and `judge`, if each scan can hold at least this many hits.
     fn state_bytes(&self, hits: usize) -> usize {
         let of_scan = |it: &Scan| size_of::<Scan>() + it.hits.capacity().max(hits) * size_of::<Hit>();
-        self.judge.memory() + self.scans.iter().map(of_scan).sum::<usize>()
+        self.judge.memory()
+            + self.selected.capacity() * size_of::<Selected>()
+            + self.scans.iter().map(of_scan).sum::<usize>()
     }
 
     fn hits_max(&self) -> usize {
-        (self.step_bytes / BYTES_PER_HIT / self.scans.len() + HITS_PER_PARTITION)
-            .min(self.options.limit - self.sent)
+        let bytes = self.step_size.bytes;
+        let hits = (bytes.min(USUAL_BYTES.1) / BYTES_PER_HIT).max(bytes / GROWN_BYTES_PER_HIT);
+        (hits / self.scans.len() + HITS_PER_PARTITION).min(self.options.limit - self.sent)
     }
 
     fn select(
@@ -465,10 +514,10 @@ impl Search {
             let scan = &mut self.scans[at];
             if self.sent == self.options.limit {
                 return Ok(Status::Limit);
-            } else if bytes >= self.step_bytes || (is_late && scan.hits.is_empty()) {
+            } else if bytes >= self.step_size.bytes || (is_late && scan.hits.is_empty()) {
                 return Ok(Status::Searching);
             } else if let Some(hit) = scan.hits.pop_front() {
-                selected.push((scan.partition, hit.offset, selected.len()));
+                selected.push(Selected { partition: scan.partition, offset: hit.offset, len: hit.len });
                 self.sent += 1;
                 bytes += hit.len;
             } else {
@@ -532,11 +581,17 @@ impl Search {
         &mut self,
         topic: &Topic,
         reader: &mut Reader<'_>,
-        selected: &mut [Selected],
-    ) -> Result<Vec<Bytes>, Error> {
+        selected: &[Selected],
+    ) -> Result<(Vec<Bytes>, StepCost), Error> {
+        let _lists =
+            try_reserve(self.broker.memory(), selected.len().saturating_sub(USUAL_LINES) * LISTED_BYTES)?;
+        let mut cost =
+            StepCost { expected_bytes: selected.iter().map(|it| it.len).sum(), ..StepCost::default() };
         let mut lines = Vec::from_iter(selected.iter().map(|_| None));
-        selected.sort();
-        let partitions = Vec::from_iter(selected.chunk_by(|one, other| one.0 == other.0));
+        let mut places =
+            Vec::from_iter(selected.iter().enumerate().map(|(at, it)| (it.partition, it.offset, at)));
+        places.sort_unstable();
+        let partitions = Vec::from_iter(places.chunk_by(|one, other| one.0 == other.0));
         for (at, mut rest) in partitions.iter().copied().enumerate() {
             if at % self.reads_at_once == 0 {
                 reader.read_ahead(
@@ -550,24 +605,28 @@ impl Search {
             while let Some((partition, offsets)) = first_read(rest) {
                 let mut next = offsets.start;
                 let mut failure = Ok(());
+                let mut unseen = rest.iter().peekable();
                 let useful = next..rest.last().map_or(next, |it| it.1 + 1);
                 let covered = reader.read(partition, offsets, useful, &mut |record, batch| {
                     let offset = record.offset.0;
                     next = offset + 1;
-                    let (Ok(()), Ok(at)) = (&failure, rest.binary_search_by_key(&offset, |it| it.1)) else {
-                        return;
+                    while unseen.next_if(|it| it.1 < offset).is_some() {}
+                    let Some(&(_, _, at)) = unseen.next_if(|it| it.1 == offset) else {
+                        return ControlFlow::Continue(());
                     };
                     let found = Found { topic: &topic.name, partition, record };
                     match line::of(&found, self.options.format, &mut self.judge, &self.line_memory) {
-                        Ok(Some(line)) => lines[rest[at].2] = Some((line, partition, *batch.header())),
+                        Ok(Some(line)) => lines[at] = Some((line, partition, *batch.header())),
                         Ok(None) => {
                             let why = format!("the line for offset {offset} needs a larger memory.budget");
                             self.missed.too_large.get_or_insert(format!("{}-{partition}: {why}", topic.name));
                         }
                         Err(error) => failure = Err(error),
                     }
+                    if failure.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
                 })?;
                 failure?;
+                cost.opened += usize::try_from(next - covered.offsets.start.0).unwrap_or(0);
                 rest = &rest[rest.partition_point(|it| it.1 < next.max(covered.offsets.end.0))..];
             }
         }
@@ -580,14 +639,23 @@ impl Search {
             if let Some(offset) = line.guarded_offset {
                 self.guarded.get_or_insert((0, partition, offset)).0 += 1;
             }
-            Ok(Bytes::from_owner(line))
+            cost.sent += 1;
+            cost.memory_bytes += line.memory_bytes() + LISTED_BYTES;
+            Ok(line)
         });
-        finished.collect()
+        let pieces = line::joined(finished)?;
+        Ok((pieces, cost))
     }
 }
 
+/// How many of these matches a step of this size takes. The last one may exceed the size.
+fn fitting(selected: &[Selected], step_bytes: usize) -> usize {
+    let starts = selected.iter().scan(0, |bytes, it| Some(mem::replace(bytes, *bytes + it.len)));
+    starts.take_while(|start| *start < step_bytes).count()
+}
+
 /// The partition and the offsets of the first read for these sorted matches of one partition.
-fn first_read(selected: &[Selected]) -> Option<(usize, Range<i64>)> {
+fn first_read(selected: &[Place]) -> Option<(usize, Range<i64>)> {
     /// Records that are at most this many offsets apart are read together.
     const NEAR: i64 = 16;
     let near = selected.chunk_by(|one, next| next.1 - one.1 <= NEAR).next()?;
