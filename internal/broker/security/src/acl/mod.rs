@@ -4,25 +4,24 @@
 //! unless no permission names the resource and [`Policy::allows_without_acl`] is set. Super users may do
 //! everything. Kafka lacks [some names](may_grant) that Ottla protects further.
 //!
-//! A decision takes time proportional to the permissions that name the resource, and to the number of different
-//! lengths of prefixes, not to the number of all permissions.
+//! A decision looks only at the permissions of the client's principal and of `User:*`. `index` finds them.
+
+mod index;
 
 use std::{
     cell::OnceCell,
-    collections::{BTreeMap, BTreeSet, HashMap, HashSet},
+    collections::{BTreeMap, HashSet},
     fmt,
-    hash::{BuildHasherDefault, Hasher},
     net::IpAddr,
 };
 
+use self::index::{ANY_USER, OfKind, OfName};
 use crate::{
     Flaw, Network,
     resource::{
         ANY, CLUSTER, MQTT_FILTER_PREFIX, Operation, Pattern, ResourceKind, has_mqtt_copies, may_grant,
     },
 };
-
-const ANY_USER: &str = "User:*";
 
 /// Whether an [`Acl`] permits or prohibits.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
@@ -158,7 +157,8 @@ pub struct AclFilter {
 impl AclFilter {
     /// Whether it selects this permission.
     pub fn selects(&self, acl: &Acl) -> bool {
-        self.selects_resource(acl.kind, acl.pattern, &acl.name) && self.selects_rule(&Rule::of(acl))
+        self.selects_resource(acl.kind, acl.pattern, &acl.name)
+            && self.selects_rule(&acl.principal, &Rule::of(acl))
     }
 
     fn selects_resource(&self, kind: ResourceKind, pattern: Pattern, name: &str) -> bool {
@@ -175,8 +175,8 @@ impl AclFilter {
         is_named && self.kind.is_none_or(|it| it == kind)
     }
 
-    fn selects_rule(&self, rule: &Rule) -> bool {
-        self.principal.as_ref().is_none_or(|it| **it == *rule.principal)
+    fn selects_rule(&self, principal: &str, rule: &Rule) -> bool {
+        self.principal.as_ref().is_none_or(|it| it == principal)
             && self.host.as_ref().is_none_or(|it| **it == *rule.host)
             && self.operation.is_none_or(|it| it == rule.operation)
             && self.permission.is_none_or(|it| it == rule.permission)
@@ -225,10 +225,9 @@ impl Reason {
     }
 }
 
-/// A permission without its resource.
+/// A permission without its resource and its principal.
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 struct Rule {
-    principal: Box<str>,
     /// The host as it was given.
     host: Box<str>,
     addresses: Addresses,
@@ -268,6 +267,11 @@ impl<'a> Requester<'a> {
             Addresses::None => false,
         }
     }
+
+    /// Whether one of these rules gives the client this answer.
+    fn gets(&self, answer: Permission, operation: Operation, rules: &OfName<Rule>) -> bool {
+        rules.about(self.client.principal).any(|rule| rule.decides(self, operation) == Some(answer))
+    }
 }
 
 impl Rule {
@@ -278,7 +282,6 @@ impl Rule {
             Err(_) => Network::parse(&acl.host).map_or(Addresses::None, Addresses::Network),
         };
         Self {
-            principal: acl.principal.as_str().into(),
             host: acl.host.as_str().into(),
             addresses,
             operation: acl.operation,
@@ -286,72 +289,13 @@ impl Rule {
         }
     }
 
-    fn is_about(&self, requester: &Requester<'_>) -> bool {
-        (&*self.principal == ANY_USER || &*self.principal == requester.client.principal)
-            && requester.is_among(&self.addresses)
-    }
-
-    /// Whether it allows or denies the operation. `None` if it does not apply.
+    /// Whether it allows or denies the operation to its principal. `None` if it does not apply.
     fn decides(&self, requester: &Requester<'_>, operation: Operation) -> Option<Permission> {
         let concerns = match self.permission {
             Permission::Allow => self.operation.includes(operation),
             Permission::Deny => self.operation == Operation::All || self.operation == operation,
         };
-        (concerns && self.is_about(requester)).then_some(self.permission)
-    }
-}
-
-/// Rules by the name of the resource.
-type Rules = HashMap<String, BTreeSet<Rule>, BuildHasherDefault<NameHasher>>;
-
-/// FNV-1a, which takes half the time of the standard hasher for short names. That one resists names that were chosen to
-/// collide, but only administrators choose the names in permissions.
-struct NameHasher(u64);
-
-impl Default for NameHasher {
-    fn default() -> Self {
-        Self(0xcbf2_9ce4_8422_2325)
-    }
-}
-
-impl Hasher for NameHasher {
-    fn write(&mut self, bytes: &[u8]) {
-        for byte in bytes {
-            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
-        }
-    }
-
-    fn finish(&self) -> u64 {
-        self.0
-    }
-}
-
-/// The rules for one kind of resources.
-#[derive(Clone, Debug, Default)]
-struct OfKind {
-    literal: Rules,
-    prefixed: Rules,
-    /// The lengths of the prefixes, with the number of prefixes that have each.
-    lengths: BTreeMap<usize, usize>,
-}
-
-impl OfKind {
-    fn rules(&self, pattern: Pattern) -> &Rules {
-        match pattern {
-            Pattern::Literal => &self.literal,
-            Pattern::Prefixed => &self.prefixed,
-        }
-    }
-
-    /// The sets of rules that match a name, each with its own name or prefix.
-    fn of_name<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a String, &'a BTreeSet<Rule>)> {
-        let literal = [ANY, name].into_iter().filter_map(|name| self.literal.get_key_value(name));
-        let prefixes = self.lengths.range(..=name.len()).filter_map(|(len, _)| name.get(..*len));
-        literal.chain(prefixes.filter_map(|prefix| self.prefixed.get_key_value(prefix)))
-    }
-
-    fn all(&self) -> impl Iterator<Item = &Rule> {
-        self.literal.values().chain(self.prefixed.values()).flatten()
+        (concerns && requester.is_among(&self.addresses)).then_some(self.permission)
     }
 }
 
@@ -359,7 +303,7 @@ impl OfKind {
 #[derive(Clone, Debug, Default)]
 pub struct Acls {
     /// The permissions for each kind, in the order of [`ResourceKind::ALL`].
-    kinds: [OfKind; ResourceKind::ALL.len()],
+    kinds: [OfKind<Rule>; ResourceKind::ALL.len()],
     /// Those that match no request.
     flaws: BTreeMap<Acl, Flaw>,
     count: usize,
@@ -413,19 +357,9 @@ impl Acls {
             self.flaws.insert(acl.clone(), flaw);
         }
         let rule = self.rule(&acl);
-        let text_bytes = acl.text_bytes();
-        let Acl { kind, pattern, name, .. } = acl;
-        let of_kind = &mut self.kinds[kind as usize];
-        if pattern == Pattern::Prefixed && !of_kind.prefixed.contains_key(&name) {
-            *of_kind.lengths.entry(name.len()).or_default() += 1;
-        }
-        let rules = match pattern {
-            Pattern::Literal => &mut of_kind.literal,
-            Pattern::Prefixed => &mut of_kind.prefixed,
-        };
-        let is_new = rules.entry(name).or_default().insert(rule);
+        let is_new = self.kinds[acl.kind as usize].insert(acl.pattern, &acl.name, &acl.principal, rule);
         self.count += usize::from(is_new);
-        self.text_bytes += usize::from(is_new) * text_bytes;
+        self.text_bytes += usize::from(is_new) * acl.text_bytes();
         is_new
     }
 
@@ -433,32 +367,14 @@ impl Acls {
     pub fn remove(&mut self, acl: &Acl) -> bool {
         let rule = self.rule(acl);
         self.flaws.remove(acl);
-        let of_kind = &mut self.kinds[acl.kind as usize];
-        let rules = match acl.pattern {
-            Pattern::Literal => &mut of_kind.literal,
-            Pattern::Prefixed => &mut of_kind.prefixed,
-        };
-        let Some(of_name) = rules.get_mut(&acl.name) else { return false };
-        let existed = of_name.remove(&rule);
-        if of_name.is_empty() {
-            rules.remove(&acl.name);
-            if acl.pattern == Pattern::Prefixed
-                && let Some(count) = of_kind.lengths.get_mut(&acl.name.len())
-            {
-                *count -= 1;
-                if *count == 0 {
-                    of_kind.lengths.remove(&acl.name.len());
-                }
-            }
-        }
+        let existed = self.kinds[acl.kind as usize].remove(acl.pattern, &acl.name, &acl.principal, &rule);
         self.count -= usize::from(existed);
         self.text_bytes -= usize::from(existed) * acl.text_bytes();
         existed
     }
 
     pub fn contains(&self, acl: &Acl) -> bool {
-        let rules = self.kinds[acl.kind as usize].rules(acl.pattern).get(&acl.name);
-        rules.is_some_and(|rules| rules.contains(&self.rule(acl)))
+        self.kinds[acl.kind as usize].contains(acl.pattern, &acl.name, &acl.principal, &self.rule(acl))
     }
 
     /// The permissions that a filter selects, sorted. If the filter has a name, only the permissions with this name
@@ -471,23 +387,27 @@ impl Acls {
             }
             for pattern in Pattern::ALL {
                 let all = of_kind.rules(pattern);
-                let mut add = |(name, rules): (&String, &BTreeSet<Rule>)| {
-                    let acl = |rule: &Rule| Acl {
+                let mut add = |name: &str, rules: &OfName<Rule>| {
+                    let acl = |(principal, rule): (&str, &Rule)| Acl {
                         kind,
                         pattern,
-                        name: name.clone(),
-                        principal: rule.principal.to_string(),
+                        name: name.into(),
+                        principal: principal.into(),
                         host: rule.host.to_string(),
                         operation: rule.operation,
                         permission: rule.permission,
                     };
                     if filter.selects_resource(kind, pattern, name) {
-                        found.extend(rules.iter().filter(|rule| filter.selects_rule(rule)).map(acl));
+                        found.extend(
+                            rules.all().filter(|(who, rule)| filter.selects_rule(who, rule)).map(acl),
+                        );
                     }
                 };
                 match &filter.name {
-                    NameFilter::Is(_, Some(name)) => all.get_key_value(name).into_iter().for_each(add),
-                    _ => all.iter().for_each(&mut add),
+                    NameFilter::Is(_, Some(name)) => {
+                        all.get(name.as_str()).into_iter().for_each(|it| add(name, it))
+                    }
+                    _ => all.iter().for_each(|(name, rules)| add(name, rules)),
                 }
             }
         }
@@ -497,8 +417,8 @@ impl Acls {
 
     /// The names of topics in permissions that begin with [`MQTT_FILTER_PREFIX`].
     pub fn mqtt_filter_names(&self) -> Vec<String> {
-        let names = self.kinds[ResourceKind::Topic as usize].literal.keys();
-        names.filter(|name| name.starts_with(MQTT_FILTER_PREFIX)).cloned().collect()
+        let names = self.kinds[ResourceKind::Topic as usize].rules(Pattern::Literal).keys();
+        names.filter(|name| name.starts_with(MQTT_FILTER_PREFIX)).map(|name| name.to_string()).collect()
     }
 
     /// Whether a client may do something with a resource.
@@ -532,7 +452,8 @@ impl Acls {
         let filter =
             AclFilter { kind: Some(kind), name: NameFilter::Matches(name.into()), ..AclFilter::default() };
         let decides = |acl: &Acl| {
-            self.rule(acl).decides(&Requester::new(client), operation) == Some(decision)
+            [client.principal, ANY_USER].contains(&&*acl.principal)
+                && self.rule(acl).decides(&Requester::new(client), operation) == Some(decision)
                 && (decision == Permission::Deny || may_grant(kind, &acl.name, name))
         };
         self.list(&filter).into_iter().find(decides).map_or(otherwise, Reason::Acl)
@@ -564,16 +485,19 @@ impl Acls {
         let mut is_allowed = false;
         let mut is_named = false;
         let of_kind = &self.kinds[kind as usize];
-        let is_denied_any =
-            || of_kind.all().any(|it| it.decides(&requester, operation) == Some(Permission::Deny));
+        let is_denied_any = || {
+            of_kind
+                .of_principal(client.principal)
+                .any(|(_, _, rules)| requester.gets(Permission::Deny, operation, rules))
+        };
         for name in names.iter().map(AsRef::as_ref) {
             // Such a topic shows the messages of others, so their permissions count too, unless an Allow names it.
             let shows_others =
                 (kind, operation) == (ResourceKind::Topic, Operation::Read) && has_mqtt_copies(name);
-            is_named |= shows_others && of_kind.all().next().is_some();
+            is_named |= shows_others && !of_kind.is_empty();
             for (own_name, rules) in of_kind.of_name(name) {
                 is_named = true;
-                for rule in rules {
+                for rule in rules.about(client.principal) {
                     match rule.decides(&requester, operation) {
                         Some(Permission::Deny) => return false,
                         Some(Permission::Allow) if shows_others && own_name == ANY && is_denied_any() => {}
@@ -599,24 +523,17 @@ impl Acls {
         }
         let of_kind = &self.kinds[kind as usize];
         let requester = Requester::new(client);
-        let decides = |rules: &BTreeSet<Rule>, wanted| {
-            rules.iter().any(|rule| rule.decides(&requester, operation) == Some(wanted))
-        };
-        let denied = |rules: Option<&BTreeSet<Rule>>| rules.is_some_and(|it| decides(it, Permission::Deny));
-        if denied(of_kind.literal.get(ANY)) {
+        let denies = |rules: &OfName<Rule>| requester.gets(Permission::Deny, operation, rules);
+        if of_kind.rules(Pattern::Literal).get(ANY).is_some_and(denies) {
             return false;
         }
-        // A permission is of no use if a prohibition covers all its names.
-        let is_covered = |name: &str, pattern| {
-            let shorter = of_kind.lengths.range(..=name.len()).filter_map(|(len, _)| name.get(..*len));
-            let by_prefix =
-                shorter.filter_map(|prefix| of_kind.prefixed.get(prefix)).any(|it| denied(Some(it)));
-            by_prefix || (pattern == Pattern::Literal && denied(of_kind.literal.get(name)))
-        };
-        Pattern::ALL.into_iter().any(|pattern| {
-            of_kind.rules(pattern).iter().any(|(name, rules)| {
-                decides(rules, Permission::Allow) && (name == ANY || !is_covered(name, pattern))
-            })
+        of_kind.of_principal(client.principal).any(|(pattern, name, rules)| {
+            // A permission is of no use if a prohibition covers all its names.
+            let is_covered = || {
+                of_kind.of_prefixes(name).any(|(_, it)| denies(it))
+                    || (pattern == Pattern::Literal && denies(rules))
+            };
+            requester.gets(Permission::Allow, operation, rules) && (name == ANY || !is_covered())
         })
     }
 }

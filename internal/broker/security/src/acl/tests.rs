@@ -159,13 +159,33 @@ fn any_acl() -> impl Strategy<Value = Acl> {
         Just(Operation::Write),
         Just(Operation::Describe)
     ];
-    (any::<bool>(), name, who, operation, any::<bool>()).prop_map(
-        |(prefixed, name, who, operation, allows)| {
+    let host = prop_oneof![Just(ANY), Just(ANY), Just("10.0.0.1"), Just("10.0.0.2")];
+    (any::<bool>(), name, who, host, operation, any::<bool>()).prop_map(
+        |(prefixed, name, who, host, operation, allows)| {
             let pattern = if prefixed { Pattern::Prefixed } else { Pattern::Literal };
             let permission = if allows { Permission::Allow } else { Permission::Deny };
-            acl(pattern, name, who, operation, permission)
+            Acl { host: host.into(), ..acl(pattern, name, who, operation, permission) }
         },
     )
+}
+
+fn is_about_alice(acl: &Acl) -> bool {
+    ["User:alice", "User:*"].contains(&&*acl.principal) && [ANY, ALICE.host].contains(&&*acl.host)
+}
+
+/// The rule of [`Acls::allows_any`], without an index.
+fn alice_may_use_any(all: &[Acl], operation: Operation) -> bool {
+    let own = |permission| all.iter().filter(move |it| is_about_alice(it) && it.permission == permission);
+    let covers = |deny: &Acl, allow: &Acl| match deny.pattern {
+        Pattern::Literal => {
+            deny.name == ANY || (allow.pattern == Pattern::Literal && deny.name == allow.name)
+        }
+        Pattern::Prefixed => allow.name != ANY && allow.name.starts_with(&deny.name),
+    };
+    own(Permission::Allow).filter(|it| it.operation.includes(operation)).any(|allow| {
+        !own(Permission::Deny)
+            .any(|it| [Operation::All, operation].contains(&it.operation) && covers(it, allow))
+    })
 }
 
 proptest! {
@@ -186,11 +206,12 @@ proptest! {
         }
         let left: Vec<Acl> = all.difference(&removed).cloned().collect();
         prop_assert_eq!(acls.len(), left.len());
+        prop_assert_eq!(&acls.list(&AclFilter::default()), &left);
         let filter = AclFilter { name: NameFilter::Matches(topic.into()), ..AclFilter::default() };
         let named: Vec<&Acl> = left.iter().filter(|acl| filter.selects(acl)).collect();
         let policy = Policy { allows_without_acl, ..Policy::default() };
         for operation in [Operation::Read, Operation::Write, Operation::Describe, Operation::Alter] {
-            let mine = named.iter().filter(|acl| ["User:alice", "User:*"].contains(&&*acl.principal));
+            let mine = named.iter().filter(|acl| is_about_alice(acl));
             let (allow, deny): (Vec<&Acl>, Vec<&Acl>) =
                 mine.copied().partition(|acl| acl.permission == Permission::Allow);
             let denied = deny.iter().any(|it| [Operation::All, operation].contains(&it.operation));
@@ -198,6 +219,13 @@ proptest! {
             let expected = !denied && (allowed || (named.is_empty() && allows_without_acl));
             let decided = acls.allows(&policy, ALICE, operation, ResourceKind::Topic, topic);
             prop_assert_eq!(decided, expected);
+            let reason = acls.explain(&policy, ALICE, operation, ResourceKind::Topic, topic);
+            if let Reason::Acl(acl) = &reason {
+                prop_assert!(is_about_alice(acl));
+            }
+            prop_assert_eq!(reason.allows(), expected);
+            let any = acls.allows_any(&policy, ALICE, operation, ResourceKind::Topic);
+            prop_assert_eq!(any, allows_without_acl || alice_may_use_any(&left, operation));
         }
     }
 }
