@@ -1,8 +1,13 @@
 //! Routes decide the Kafka topic and the key for each MQTT topic.
 
-use std::{borrow::Cow, collections::BTreeSet, fmt, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::BTreeSet,
+    fmt,
+    sync::{Arc, Mutex, PoisonError},
+};
 
-use ottla_mqtt_protocol::names;
+use ottla_mqtt_protocol::{FilterTree, names};
 use thiserror::Error;
 
 /// Sends the messages that match a filter to a Kafka topic.
@@ -81,10 +86,13 @@ impl Route {
 }
 
 /// All routes. The first one that matches counts.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone)]
 pub struct Routes {
     pub(crate) routes: Vec<Route>,
     pub(crate) default_topic: Arc<str>,
+    topics: BTreeSet<Arc<str>>,
+    /// The position of each route, under its filter. A search needs the lock, because it writes to the tree's buffer.
+    positions: Arc<Mutex<FilterTree<usize, ()>>>,
 }
 
 impl Routes {
@@ -93,16 +101,22 @@ impl Routes {
     /// # Errors
     /// If that topic is invalid.
     pub fn new(routes: Vec<Route>, default_topic: &str) -> Result<Self, RouteError> {
-        Ok(Self { routes, default_topic: kafka_topic(default_topic)? })
+        let default_topic = kafka_topic(default_topic)?;
+        let topics = routes.iter().map(|route| &route.topic).chain([&default_topic]).cloned().collect();
+        let mut positions = FilterTree::default();
+        for (position, route) in routes.iter().enumerate() {
+            positions.insert(&route.filter, position, ());
+        }
+        Ok(Self { routes, default_topic, topics, positions: Arc::new(Mutex::new(positions)) })
     }
 
     /// The Kafka topics.
     pub fn topics(&self) -> BTreeSet<&Arc<str>> {
-        self.routes.iter().map(|route| &route.topic).chain([&self.default_topic]).collect()
+        self.topics.iter().collect()
     }
 
     pub(crate) fn has_topic(&self, topic: &str) -> bool {
-        *self.default_topic == *topic || self.routes.iter().any(|route| *route.topic == *topic)
+        self.topics.contains(topic)
     }
 
     /// Checks the topic for connects and disconnects. An empty name means none.
@@ -140,7 +154,33 @@ impl Routes {
     }
 
     fn find(&self, name: &str) -> Option<&Route> {
-        self.routes.iter().find(|route| names::matches(&route.filter, name))
+        let mut first = usize::MAX;
+        let tree = self.positions.lock().unwrap_or_else(PoisonError::into_inner);
+        tree.for_each_match(name, &mut |_, positions| {
+            // The tree lets `+` match the level `#` of an invalid name.
+            if let Some((&position, ())) = positions.first_key_value()
+                && position < first
+                && names::matches(&self.routes[position].filter, name)
+            {
+                first = position;
+            }
+        });
+        self.routes.get(first)
+    }
+}
+
+impl PartialEq for Routes {
+    fn eq(&self, other: &Self) -> bool {
+        self.routes == other.routes && self.default_topic == other.default_topic
+    }
+}
+
+impl fmt::Debug for Routes {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Routes")
+            .field("routes", &self.routes)
+            .field("default_topic", &self.default_topic)
+            .finish()
     }
 }
 
@@ -200,6 +240,28 @@ mod tests {
             ("lamps/7", "mqtt", "lamps/7"),
         ] {
             assert_eq!(routes().topic_and_key(name), (&topic.into(), key.into()));
+        }
+    }
+
+    #[test]
+    fn the_tree_finds_the_route_that_a_search_in_order_finds() {
+        let filters = ["a/b/c", "a/+", "+/b", "a/{x}", "a/b/#", "$a/#", "+/+/c", "a/#", "/+", "+", "#"];
+        let mut list = Vec::from_iter(
+            filters.iter().enumerate().map(|(at, it)| Route::new(it, &format!("t{at}"), None).unwrap()),
+        );
+        for _ in 0..2 {
+            for _ in 0..list.len() {
+                list.rotate_left(1);
+                for count in 0..=list.len() {
+                    let routes = Routes::new(list[..count].to_vec(), "mqtt").unwrap();
+                    for name in ["a", "b", "a/", "/", "a/b", "b/b", "a/b/c", "b/b/c", "a/b/c/d", "$a/b", "$b"]
+                    {
+                        let expected = list[..count].iter().find(|it| names::matches(&it.filter, name));
+                        assert_eq!(routes.find(name), expected, "{name} with {routes}");
+                    }
+                }
+            }
+            list.reverse();
         }
     }
 
