@@ -27,7 +27,12 @@ impl<'a> Instance<'a> {
     }
 
     pub fn has_property(&self, name: &str) -> bool {
-        matches!(self, Self::Object(members) if members.binary_search_by_key(&name, |it| &it.0).is_ok())
+        self.property(name).is_some()
+    }
+
+    pub fn property(&self, name: &str) -> Option<&Self> {
+        let Self::Object(members) = self else { return None };
+        members.binary_search_by_key(&name, |it| &it.0).ok().map(|at| &members[at].1)
     }
 
     pub fn is_container(&self) -> bool {

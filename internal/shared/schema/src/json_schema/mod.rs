@@ -15,6 +15,7 @@ mod instance;
 mod node;
 mod pattern;
 mod resources;
+mod tags;
 mod validate;
 mod warnings;
 
@@ -39,6 +40,7 @@ pub(crate) struct Definition {
     text: String,
     title: Option<String>,
     graph: node::Graph,
+    tables: tags::Tables,
     backtracks: bool,
     /// Why the schema is invalid in the draft that its keywords imply.
     flaw: Option<String>,
@@ -62,7 +64,8 @@ impl Definition {
             Err(flaw) => (compile::compile(&documents, false)?, Some(flaw)),
         };
         let backtracks = graph.patterns.iter().any(pattern::Pattern::backtracks);
-        Ok(Self { title, graph, backtracks, flaw, text: compact(text) })
+        let tables = tags::Tables::of(&graph);
+        Ok(Self { title, graph, tables, backtracks, flaw, text: compact(text) })
     }
 
     pub fn check_new(&self) -> Result<(), String> {
@@ -151,7 +154,7 @@ impl Definition {
                 serde_json::from_slice(&mended).map_err(not_json)?
             }
         };
-        validate::record(&self.graph, &value, payload.len(), checks_formats)
+        validate::record(&self.graph, &self.tables, &value, payload.len(), checks_formats)
     }
 
     pub fn decode(&self, payload: &[u8], bytes_max: usize) -> Result<String, String> {
@@ -169,7 +172,10 @@ impl Definition {
     }
 
     pub fn memory(&self) -> usize {
-        self.title.as_ref().map_or(0, String::len) + self.text.len() + self.graph.memory()
+        self.title.as_ref().map_or(0, String::len)
+            + self.text.len()
+            + self.graph.memory()
+            + self.tables.memory()
     }
 }
 

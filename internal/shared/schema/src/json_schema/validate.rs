@@ -6,6 +6,7 @@ use std::collections::{BTreeSet, HashSet};
 
 use super::instance::{Instance, Member};
 use super::node::{ANYTHING, Choice, Count, Graph, Id, Node, identity, is_multiple, type_names, type_of};
+use super::tags::{List, Tables};
 use crate::mismatch::Mismatch;
 
 /// A record may take this many steps for each of its bytes, and for each node of the schema.
@@ -19,13 +20,14 @@ const DEPTH_MAX: usize = 400;
 
 pub(super) fn record(
     graph: &Graph,
+    tables: &Tables,
     value: &Instance<'_>,
     bytes: usize,
     checks_formats: bool,
 ) -> Result<(), String> {
     let steps = (STEPS_MIN + STEPS_PER_UNIT * (bytes + graph.nodes.len()) as u64).min(STEPS_MAX);
     let mut validator =
-        Validator { graph, checks_formats, steps, resources: Vec::new(), skipped_patterns: 0 };
+        Validator { graph, tables, checks_formats, steps, resources: Vec::new(), skipped_patterns: 0 };
     validator.check(graph.root, value).map(drop).map_err(|it| it.to_string())
 }
 
@@ -35,6 +37,7 @@ type Checked<T = ()> = Result<T, Mismatch>;
 
 struct Validator<'a> {
     graph: &'a Graph,
+    tables: &'a Tables,
     checks_formats: bool,
     /// The steps left. Zero means that a limit was hit, and then no alternative is tried.
     steps: u64,
@@ -56,7 +59,7 @@ impl Validator<'_> {
         self.own_value(node, value)?;
         self.format(id, value)?;
         self.resources.push(node.resource);
-        let result = self.combinations(node, value, &mut evaluated).and_then(|()| match value {
+        let result = self.combinations(id, value, &mut evaluated).and_then(|()| match value {
             Instance::Array(items) => self.array(node, items, &mut evaluated),
             Instance::Object(object) => self.object(node, object, &mut evaluated),
             _ => Ok(()),
@@ -144,9 +147,12 @@ impl Validator<'_> {
     }
 
     /// The keywords that apply other schemas to the same value.
-    fn combinations(&mut self, node: &Node, value: &Instance<'_>, evaluated: &mut Evaluated) -> Checked {
+    fn combinations(&mut self, id: Id, value: &Instance<'_>, evaluated: &mut Evaluated) -> Checked {
+        let node = &self.graph.nodes[id];
         let dynamic = node.dynamic.as_ref().map(|(name, id)| self.outermost(name, *id)).transpose()?;
-        for &id in node.all.iter().chain(&dynamic) {
+        let selected = self.tables.select(id, List::All, &node.all, value);
+        self.spend(selected.as_ref().map_or(0, Vec::len) as u64 / SKIPS_PER_STEP)?;
+        for &id in selected.as_ref().unwrap_or(&node.all).iter().chain(&dynamic) {
             evaluated.extend(self.check(id, value)?);
         }
         for (name, id) in &node.dependencies {
@@ -156,7 +162,7 @@ impl Validator<'_> {
             }
         }
         for choice in &node.choices {
-            self.choice(choice, value, evaluated)?;
+            self.choice(id, choice, value, evaluated)?;
         }
         if let Some(id) = node.not
             && let Ok((_, true)) = self.attempt(id, value)?
@@ -166,16 +172,24 @@ impl Validator<'_> {
         node.condition.map_or(Ok(()), |it| self.condition(it, value, evaluated))
     }
 
-    fn choice(&mut self, choice: &Choice, value: &Instance<'_>, evaluated: &mut Evaluated) -> Checked {
+    fn choice(
+        &mut self,
+        id: Id,
+        choice: &Choice,
+        value: &Instance<'_>,
+        evaluated: &mut Evaluated,
+    ) -> Checked {
+        let selected = self.tables.select(id, List::of(choice), &choice.branches, value);
+        let branches = selected.as_ref().unwrap_or(&choice.branches);
         let mut has_match = false;
         let mut certain_matches = 0;
-        let mut failures = 0;
+        let mut failures = choice.branches.len() - branches.len();
         let mut failure = None;
-        self.spend(1 + choice.branches.len() as u64 / SKIPS_PER_STEP)?;
+        self.spend(1 + branches.len() as u64 / SKIPS_PER_STEP)?;
         // A long choice is often a list of constants with titles.
         let is_long = choice.branches.len() as u64 >= SKIPS_PER_STEP && !value.is_container();
         let text = is_long.then(|| self.identity(value)).transpose()?.filter(|it| lookup(it) == 1);
-        for &id in &choice.branches {
+        for &id in branches {
             let Node { types, values, .. } = &self.graph.nodes[id];
             if types & type_of(value) == 0
                 || values.as_ref().zip(text.as_ref()).is_some_and(|(all, it)| !all.contains(it))
