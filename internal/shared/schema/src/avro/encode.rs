@@ -14,6 +14,7 @@ use super::{
     put_bytes, put_long,
     schema::{Field, Names, Schema, Type},
     union::{self, Attempt, Rank},
+    wide_union::WideUnions,
 };
 use crate::{SCHEMA_BYTES_MAX, input::deeper, json::node::Node, mismatch::Mismatch, number};
 
@@ -23,10 +24,16 @@ const FAILURE_WORK: usize = 64;
 /// The allowance of one record stops growing here.
 pub(super) const WORK_MAX: usize = 1 << 28;
 
-pub(super) fn encode(schema: &Schema, json: &str, bytes_max: usize) -> Result<Vec<u8>, Mismatch> {
+pub(super) fn encode(
+    schema: &Schema,
+    wide_unions: &WideUnions,
+    json: &str,
+    bytes_max: usize,
+) -> Result<Vec<u8>, Mismatch> {
     let value = Node::parse_record(json)?;
     let work = json.len().saturating_mul(256).min(WORK_MAX) + 2 * SCHEMA_BYTES_MAX;
-    let mut encoder = Encoder { bytes_max, ..Encoder::new(schema, Notation::Loose, work) };
+    let mut encoder =
+        Encoder { bytes_max, wide_unions: Some(wide_unions), ..Encoder::new(schema, Notation::Loose, work) };
     let mut result = encoder.root(&value);
     if result.is_ok() && encoder.has_spare_tag {
         // The tag may follow the strings on which it casts doubt.
@@ -55,6 +62,8 @@ pub(super) enum Notation {
 
 pub(super) struct Encoder<'a> {
     schema: &'a Schema,
+    /// Without it, a union tries all its branches.
+    wide_unions: Option<&'a WideUnions>,
     notation: Notation,
     output: Vec<u8>,
     bytes_max: usize,
@@ -71,6 +80,7 @@ impl<'a> Encoder<'a> {
     pub fn new(schema: &'a Schema, notation: Notation, work_left: usize) -> Self {
         Self {
             schema,
+            wide_unions: None,
             notation,
             output: Vec::new(),
             bytes_max: usize::MAX,
@@ -222,10 +232,20 @@ impl<'a> Encoder<'a> {
     /// Returns the index of the branch, unless a tag has chosen it.
     fn union(&mut self, union: &Type, value: &Node, depth: usize) -> Result<Option<usize>, Mismatch> {
         let branches = union.branches();
-        self.spend(branches.len())?;
-        let mut attempts = match self.in_default() {
-            true => union::plain_attempts(self.schema, branches, value),
-            false => union::attempts(self.schema, branches, value),
+        // A default may have unknown fields, so its keys rule out no record.
+        let wide_unions = self.wide_unions.filter(|_| !self.in_default());
+        let mut attempts = match wide_unions.and_then(|it| it.select(branches, value)) {
+            Some(selected) => {
+                self.spend(selected.len() + value.members().len())?;
+                union::attempts(self.schema, branches, selected.iter().copied(), value)
+            }
+            None => {
+                self.spend(branches.len())?;
+                match self.in_default() {
+                    true => union::plain_attempts(self.schema, branches, 0..branches.len(), value),
+                    false => union::attempts(self.schema, branches, 0..branches.len(), value),
+                }
+            }
         };
         if self.notation == Notation::Loose && attempts.len() > 1 {
             self.notation = Notation::Strict;

@@ -12,11 +12,12 @@ mod parse;
 mod print;
 mod schema;
 mod union;
+mod wide_union;
 
 pub(crate) use decode::decode;
 pub(crate) use schema::Schema;
 
-use self::{compare::Search, parse::Flaws};
+use self::{compare::Search, parse::Flaws, wide_union::WideUnions};
 use crate::{
     Difference, Direction, Import, Steps, TooCostly,
     error::printable,
@@ -26,6 +27,7 @@ use crate::{
 
 pub(crate) struct Definition {
     schema: Schema,
+    wide_unions: WideUnions,
     text: String,
     canonical: Box<str>,
     /// `None` without imports.
@@ -42,6 +44,7 @@ impl Definition {
             Schema::parse_strictly(text, imports).map_err(|it| printable(&it))?;
         let has_namespaces = schema.named.iter().any(|it| it.name.contains('.'));
         Ok(Self {
+            wide_unions: WideUnions::of(&schema),
             schema,
             text: compact(&node::without_comments(text)),
             canonical: print::canonical(&qualified).into(),
@@ -113,12 +116,14 @@ impl Definition {
     }
 
     pub fn encode_within(&self, json: &str, bytes_max: usize) -> Result<Vec<u8>, String> {
-        encode::encode(&self.schema, json, bytes_max).map_err(|it| printable(&it.to_string()))
+        encode::encode(&self.schema, &self.wide_unions, json, bytes_max)
+            .map_err(|it| printable(&it.to_string()))
     }
 
     pub fn memory(&self) -> usize {
         size_of::<Self>()
             + self.schema.memory()
+            + self.wide_unions.memory()
             + self.text.len()
             + self.canonical.len()
             + self.inlined.as_deref().map_or(0, str::len)

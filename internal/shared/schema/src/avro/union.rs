@@ -49,11 +49,16 @@ impl Attempt<'_> {
     }
 }
 
-/// The attempts for a value of a record, best first.
-pub(super) fn attempts<'a>(schema: &Schema, branches: &[Type], value: &'a Node) -> Vec<Attempt<'a>> {
-    let mut attempts = plain_attempts(schema, branches, value);
+/// The attempts for a value of a record, best first. Only the branches with these indexes count.
+pub(super) fn attempts<'a>(
+    schema: &Schema,
+    branches: &[Type],
+    indexes: impl Iterator<Item = usize> + Clone,
+    value: &'a Node,
+) -> Vec<Attempt<'a>> {
+    let mut attempts = plain_attempts(schema, branches, indexes.clone(), value);
     if let [(key, value)] = value.members() {
-        let tags = branches.iter().map(|it| schema.tag(it)).enumerate();
+        let tags = indexes.map(|index| (index, schema.tag(&branches[index])));
         if let Some((index, _)) = tags.clone().find(|it| it.1 == key) {
             let rank =
                 if may_need_tag(schema, branches, &branches[index]) { Rank::NeededTag } else { Rank::Tag };
@@ -68,10 +73,15 @@ pub(super) fn attempts<'a>(schema: &Schema, branches: &[Type], value: &'a Node) 
 }
 
 /// The attempts without tags, in the order of the schema.
-pub(super) fn plain_attempts<'a>(schema: &Schema, branches: &[Type], value: &'a Node) -> Vec<Attempt<'a>> {
+pub(super) fn plain_attempts<'a>(
+    schema: &Schema,
+    branches: &[Type],
+    indexes: impl Iterator<Item = usize>,
+    value: &'a Node,
+) -> Vec<Attempt<'a>> {
     let attempt =
-        |(index, branch)| Some(Attempt { rank: rank(schema.resolve(branch), value)?, index, value });
-    branches.iter().enumerate().filter_map(attempt).collect()
+        |index: usize| Some(Attempt { rank: rank(schema.resolve(&branches[index]), value)?, index, value });
+    indexes.filter_map(attempt).collect()
 }
 
 /// False if no other branch can take a plain value away from `branch`, which is an item of `branches`.
