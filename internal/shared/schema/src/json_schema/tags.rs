@@ -239,7 +239,8 @@ mod tests {
         let nested = |n: usize| json!({"properties": {"head": {"properties": {"type": {"enum": [n]}}}}});
         let reference = |n: usize| json!({"$ref": format!("#/definitions/{n}")});
         let condition = |n: usize| json!({"if": tag(n), "then": {"required": ["id"]}});
-        let shapes: [(&str, &dyn Fn(usize) -> Value); 4] =
+        type Branch<'a> = &'a dyn Fn(usize) -> Value;
+        let shapes: [(&str, Branch<'_>); 4] =
             [("oneOf", &tag), ("anyOf", &nested), ("oneOf", &reference), ("allOf", &condition)];
         let definitions = Value::from_iter((0..200).map(|n| (n.to_string(), tag(n))));
         let record = json!({"source": "shop", "type": 7.0, "head": {"type": 7}});
