@@ -1,7 +1,7 @@
 //! The reply of a handler. It consists of bytes, records in memory, and file ranges that go directly from the
 //! page cache to the socket.
 
-use std::{fmt, future::Future, ops::RangeInclusive, pin::Pin, rc::Rc, sync::Arc};
+use std::{cell::RefCell, fmt, future::Future, ops::RangeInclusive, pin::Pin, rc::Rc, sync::Arc};
 
 use bytes::{Buf, Bytes, BytesMut};
 use ottla_budget::Reservation;
@@ -54,6 +54,11 @@ pub(crate) enum RequestError {
 const NEWEST_KAFKA: &str = "4.4";
 /// The first size of a response's buffer. The response to a produce request for one partition fits.
 const SMALL_RESPONSE_BYTES: usize = 128;
+
+thread_local! {
+    /// An empty part of the buffer in which the last response began.
+    static LAST_BUFFER: RefCell<BytesMut> = RefCell::default();
+}
 
 /// A part of a response frame.
 #[derive(Debug)]
@@ -251,15 +256,25 @@ fn encode(
     write: &dyn Fn(&mut Encoder) -> Result<(), EncodeError>,
     externals: Vec<Vec<Part>>,
 ) -> Result<Frame, EncodeError> {
-    let mut encoder = Encoder::with_buffer(BytesMut::with_capacity(SMALL_RESPONSE_BYTES));
+    let mut encoder = Encoder::with_buffer(small_buffer());
     write(&mut encoder)?;
     Ok(finish(api, encoder, externals))
+}
+
+/// The buffer in which a response begins. It is that of the last response, unless that one still waits to be written.
+fn small_buffer() -> BytesMut {
+    LAST_BUFFER.with_borrow_mut(|last| {
+        if !last.try_reclaim(SMALL_RESPONSE_BYTES) {
+            *last = BytesMut::with_capacity(SMALL_RESPONSE_BYTES);
+        }
+        last.split_off(0)
+    })
 }
 
 /// Counts the errors of an encoded response, and puts its records in their places.
 fn finish(api: ApiKey, mut encoder: Encoder, mut externals: Vec<Vec<Part>>) -> Frame {
     metrics::errors(api, encoder.errors());
-    let mut parts = Vec::new();
+    let mut parts = Vec::with_capacity(1);
     for piece in encoder.finish() {
         match piece {
             Piece::Bytes(bytes) => parts.push(Part::Bytes(bytes)),
@@ -285,5 +300,32 @@ impl ResponseMemory {
             frame.push(Part::Counted(Box::new(self)));
         }
         frame
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn response(text: &[u8]) -> Bytes {
+        let mut buffer = small_buffer();
+        buffer.extend_from_slice(text);
+        buffer.split().freeze()
+    }
+
+    #[test]
+    fn a_response_reuses_the_last_buffer_only_when_it_is_free() {
+        let first = response(b"first");
+        let second = response(b"second");
+        assert_eq!((&first[..], &second[..]), (&b"first"[..], &b"second"[..]));
+        let place = second.as_ptr();
+        drop(second);
+        assert_eq!(response(b"third").as_ptr(), place);
+    }
+
+    #[test]
+    fn the_thread_keeps_no_large_buffer() {
+        drop(response(&[0; 100 * SMALL_RESPONSE_BYTES]));
+        assert!(!LAST_BUFFER.with_borrow_mut(|last| last.try_reclaim(2 * SMALL_RESPONSE_BYTES)));
     }
 }
