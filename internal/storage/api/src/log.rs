@@ -661,6 +661,11 @@ pub trait Appender: Send + Sync {
     /// The number that identifies this appender to logs.
     fn number(&self) -> usize;
 
+    /// Whether [`ready`](Self::ready) is known to return at once. Unlike that call, this one allocates nothing.
+    fn is_ready(&self, _bytes: usize) -> bool {
+        false
+    }
+
     /// Waits until there is space for `bytes` more. This limit is soft: an append succeeds even without
     /// waiting.
     async fn ready(&self, bytes: usize);

@@ -50,7 +50,9 @@ impl BatchAppender {
     /// Waits until this many more bytes can be appended.
     pub async fn ready(&self, bytes: usize) {
         self.writer.env.headroom.delay(bytes).await;
-        self.writer.env.wait_for_memory(MemoryFor::Records, self.storage.ready(bytes)).await;
+        if !self.storage.is_ready(bytes) {
+            self.writer.env.wait_for_memory(MemoryFor::Records, self.storage.ready(bytes)).await;
+        }
     }
 
     /// Prepares a batch, waits for the storage's memory, and appends it.

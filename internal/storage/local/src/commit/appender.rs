@@ -107,10 +107,13 @@ impl Appender for LocalAppender {
         self.queue.number
     }
 
+    fn is_ready(&self, bytes: usize) -> bool {
+        self.arena.has_space(bytes)
+    }
+
     async fn ready(&self, bytes: usize) {
-        if !self.arena.has_space(bytes) {
-            // In a box, so that the future of every request stays small.
-            Box::pin(self.wait_for_space(bytes)).await;
+        if !self.is_ready(bytes) {
+            self.wait_for_space(bytes).await;
         }
     }
 
