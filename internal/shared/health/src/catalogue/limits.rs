@@ -16,7 +16,8 @@ rows! {
         what: "A share of the memory budget is almost used up.",
         why: "At the limit, groups take no new members, further partitions of queues deliver nothing, or the registry \
               refuses new schemas.",
-        fix: "For schemas, you can delete subjects permanently. Otherwise restart the broker with a larger budget:",
+        fix: "Use fewer groups, queues or schemas, whichever the message names. A schema counts until you delete its \
+              subject permanently. Or restart the broker with a larger budget:",
         found_after_start: false,
         command: LARGER_BUDGET,
         former_codes: &[
