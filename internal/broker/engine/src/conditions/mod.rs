@@ -53,6 +53,8 @@ pub struct ConditionChecks {
     /// The thread that asks the disk holds this, so a disk that hangs blocks only one thread.
     disk_turn: Arc<tokio::sync::Mutex<()>>,
     disk_use: Mutex<Option<DiskUse>>,
+    /// The monotonic time of the broker's start.
+    started: Duration,
 }
 
 /// The file system of the data directory.
@@ -82,6 +84,7 @@ impl ConditionChecks {
             of_server: OnceLock::new(),
             disk_turn: Arc::default(),
             disk_use: Mutex::default(),
+            started: env.clock.monotonic(),
         }
     }
 

@@ -19,6 +19,18 @@ rows! {
         command: Command::on_data_dir("ottla storage repair"),
         doctor_check: Some(DoctorCheck::Disks),
     }
+    SCRUB_LATE {
+        code: "scrub-late",
+        severity: Warning,
+        meaning: "a single broker has run for twice `scrub.interval.ms` and a day without finishing a [round of \
+                  scrubbing](../run/damage.md)",
+        what: "The scrubber is late.",
+        why: "Damage can go unnoticed until no backup has the intact data any more.",
+        fix: "Check whether the disk is slow or always busy. If it cannot read all data in time, raise \
+              scrub.interval.ms.",
+        found_after_start: false,
+        doctor_check: Some(DoctorCheck::Disks),
+    }
     DISK_FILLING {
         code: "disk-filling",
         severity: Warning,
