@@ -154,6 +154,8 @@ pub struct Topics {
     held_bytes: usize,
     /// The number of default dead-letter topics.
     letter_topics: usize,
+    /// The number of topics with `schedule.target`.
+    schedules: usize,
     /// The highest id of a log that a stored topic has had. Later logs have higher ids.
     newest_log: LogId,
     /// The internal topics that have no rows. See [`internal`].
@@ -190,6 +192,7 @@ impl Topics {
             throttled_bytes: 0,
             held_bytes: 0,
             letter_topics: 0,
+            schedules: 0,
             newest_log: LogId(0),
             built_in: built_in.into(),
         };
@@ -244,6 +247,11 @@ impl Topics {
         self.letter_topics
     }
 
+    /// The topics with `schedule.target`, sorted by name. If there are none, it looks at no topic.
+    pub(crate) fn schedules(&self) -> impl Iterator<Item = &Arc<Topic>> {
+        self.all().filter(|topic| topic.settings.schedule_target.is_some()).take(self.schedules)
+    }
+
     /// Each later log has a larger id.
     pub fn newest_log(&self) -> LogId {
         self.newest_log
@@ -263,6 +271,7 @@ impl Topics {
             self.throttled_bytes += topic.given.throttled_bytes();
             self.held_bytes += topic.held_bytes();
             self.letter_topics += usize::from(topic.given.letter_group().is_some());
+            self.schedules += usize::from(topic.settings.schedule_target.is_some());
             self.newest_log = topic.partitions.iter().map(|log| log.id()).fold(self.newest_log, LogId::max);
             if topic.name.contains('.') {
                 self.dotted.insert(names::metric_name(&topic.name), topic.clone());
@@ -286,6 +295,7 @@ impl Topics {
         self.throttled_bytes -= topic.given.throttled_bytes();
         self.held_bytes -= topic.held_bytes();
         self.letter_topics -= usize::from(topic.given.letter_group().is_some());
+        self.schedules -= usize::from(topic.settings.schedule_target.is_some());
         self.dotted.remove(&names::metric_name(&topic.name));
         self.by_name.remove(&topic.name);
     }
