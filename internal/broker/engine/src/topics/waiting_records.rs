@@ -18,6 +18,7 @@ pub(crate) struct WaitingRecords {
     catalog: Arc<Catalog>,
     /// Whether they have reached `queue.waiting.bytes`.
     pub(crate) is_full: AtomicBool,
+    /// Makes delivery read all routes again.
     pub(crate) changed: Notify,
     /// Limits the memory of lists of scheduled records.
     pub(crate) listing: Semaphore,

@@ -160,21 +160,46 @@ fn no_record_gets_a_timestamp_before_its_due_time() {
     clock.step_ms.store(1, Ordering::SeqCst);
     assert!(eventually(|| bounds(&broker, "now", 0).high_watermark.0 == 100));
 
+    let times = timestamps(&broker, 100);
+    assert_eq!(times.iter().zip(&all).filter(|(time, it)| **time >= it.2).count(), 100, "{times:?}");
+}
+
+/// The timestamps of the first records in the topic `now`.
+fn timestamps(broker: &TestBroker, count: i64) -> Vec<i64> {
     let log = broker.broker().topics().named("now").unwrap().partitions[0].clone();
     let request = PageRequest {
-        offsets: Offset(0)..Offset(100),
+        offsets: Offset(0)..Offset(count),
         isolation: Isolation::Uncommitted,
         read_bytes: 1 << 20,
         bytes_max: 1 << 20,
-        items_max: 100,
+        items_max: 1000,
     };
-    let delays = broker
-        .broker()
-        .reader()
-        .read(&log, request, move |it| Some(it.timestamp.0 - all[it.offset.0 as usize].2));
-    let delays =
-        tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(delays).unwrap().items;
-    assert_eq!(delays.iter().filter(|it| **it >= 0).count(), 100, "{delays:?}");
+    let page = broker.broker().reader().read(&log, request, |it| Some(it.timestamp.0));
+    tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(page).unwrap().items
+}
+
+#[test]
+fn a_trickle_beside_many_waiting_routes_shares_its_rounds() {
+    let broker = TestBroker::in_memory(&[]);
+    let mut client = broker.client();
+    create(&mut client, "now", 1);
+    create(&mut client, "wide", 64);
+    let patient = create_with(&mut client, "patient", 1, &[("schedule.target", "wide")]);
+    let later = create_with(&mut client, "later", 1, &[("schedule.target", "now")]);
+    produce(&mut client, 9, &patient, 0, &scheduled(&[(None, "x", NEVER); 64]));
+    assert!(eventually(|| waiting(&broker) == 64));
+    let start = SystemClock::new().wall().0 + 200;
+    let all = Vec::from_iter((0..500).map(|it| (None, "x", start + it)));
+    produce(&mut client, 9, &later, 0, &scheduled(&all));
+    assert!(eventually(|| bounds(&broker, "now", 0).high_watermark.0 >= 500 && waiting(&broker) == 64));
+
+    assert_eq!(records(&mut client, "now", 500), Vec::from_iter(all.iter().map(|it| format!("x {}", it.2))));
+    assert_eq!(bounds(&broker, "now", 0).high_watermark.0, 500);
+    let mut times = timestamps(&broker, 500);
+    assert!(times.iter().zip(&all).all(|(time, it)| *time >= it.2), "{times:?}");
+    // All records of a round have the same timestamp. The rounds are 10 ms apart.
+    times.dedup();
+    assert!(times.len() <= 60, "{times:?}");
 }
 
 #[test]

@@ -3,11 +3,13 @@
 
 use std::{collections::BTreeSet, fmt::Display, sync::Arc, time::Duration};
 
+use futures_util::FutureExt;
 use ottla_records::TimestampMs;
 use ottla_storage::{Destination, Route, RouteSummary, StateStoreError, conditions::Named};
 use tokio::time::{sleep, timeout};
 
 use super::{
+    agenda::Agenda,
     context::Delivery,
     copies,
     outgoing::{AnyError, Attempt, DueRoute, POSTPONEMENT},
@@ -15,7 +17,7 @@ use super::{
 };
 use crate::{
     Topic, TopicRequest,
-    metadata::route_sources::{JobTopic, Outgoing, is_retry},
+    metadata::route_sources::{JobTopic, Outgoing, is_outgoing, is_retry},
     records::BatchAppender,
     services::periodic,
     settings::DEAD_LETTERS_ENABLE,
@@ -30,8 +32,19 @@ enum NextStep {
     /// Moves the records to this topic.
     Move(Arc<str>),
     Delete,
+    /// The route is blocked, or it is the work of another broker.
     Wait(Duration),
+    NotDue,
     Append(Arc<Topic>, i32),
+}
+
+/// The outcome of the appends in a round.
+#[derive(Default)]
+struct Served {
+    /// The number of routes whose batch has been appended, and has left the database.
+    appended: usize,
+    /// Whether records have gone elsewhere instead.
+    has_diverted: bool,
 }
 
 impl Delivery {
@@ -53,9 +66,18 @@ impl Delivery {
     /// Never returns.
     pub(super) async fn append_pending(&self, appender: &BatchAppender) {
         let mut topics = self.catalog.topic_changes();
+        let mut agenda = Agenda::new();
         loop {
+            // In a cluster, other brokers change the routes too.
+            if self.waiting.changed.notified().now_or_never().is_some()
+                || topics.has_changed().unwrap_or(true)
+                || !self.env.ownership.owns_all_shards()
+            {
+                agenda.expire();
+            }
             topics.mark_unchanged();
-            let wait = self.serve_routes(appender).await.unwrap_or_else(|error| {
+            let wait = self.serve_routes(appender, &mut agenda).await.unwrap_or_else(|error| {
+                agenda.expire();
                 if self.env.ownership.is_in_touch() {
                     self.env.failures.failed(FORWARDING, &error);
                 }
@@ -77,16 +99,44 @@ impl Delivery {
             let wait = wait.into_iter().chain(poll).min();
             tokio::select! {
                 biased;
-                () = self.waiting.changed.notified() => {}
+                () = self.waiting.changed.notified() => agenda.expire(),
+                () = self.additions.noted.notified() => {}
                 () = sleep(wait.unwrap_or_default()), if wait.is_some() => {}
                 // Thousands of topics may be created one after the other.
-                _ = topics.changed(), if !is_idle || poll.is_some() => sleep(periodic::DELIVERY_POLL / 4).await,
+                _ = topics.changed(), if !is_idle || poll.is_some() => {
+                    agenda.expire();
+                    sleep(periodic::DELIVERY_POLL / 4).await;
+                }
             }
         }
     }
 
-    /// Serves each route once. Returns how long it can wait then, or `None` if no record waits.
-    async fn serve_routes(&self, appender: &BatchAppender) -> Result<Option<Duration>, StateStoreError> {
+    /// Reads the routes that the agenda lists as due. Their summaries count only the first record. `None` if a survey is needed.
+    async fn due_routes(&self, agenda: &mut Agenda) -> Result<Option<Vec<RouteSummary>>, StateStoreError> {
+        for added in self.additions.take() {
+            agenda.bytes += added.disk_bytes();
+            agenda.list(&added.route, added.first_due);
+            if self.moves_to(&added.route).is_some() {
+                agenda.expire();
+            }
+        }
+        if self.waiting.is_full() || agenda.bytes >= self.env.settings().queues.waiting_bytes_max {
+            return Ok(None);
+        }
+        let Some(due) = agenda.take_due(self.env.clock.wall()) else { return Ok(None) };
+        let mut routes = Vec::new();
+        for route in due {
+            let first = self.env.storage.groups().pending_records(&route, TimestampMs(i64::MAX), 0).await?;
+            if let Some((_, first)) = first.first() {
+                let bytes = first.batch.len() as u64;
+                routes.push(RouteSummary { route, records: 1, bytes, first_due: first.due });
+            }
+        }
+        Ok(Some(routes))
+    }
+
+    /// Reads all routes, and begins a new agenda.
+    async fn survey(&self, agenda: &mut Agenda) -> Result<Vec<RouteSummary>, StateStoreError> {
         let routes = self.measure_routes().await?;
         if self.controller.security.checks_permissions() {
             // The broker that has added the records may know a newer owner.
@@ -100,40 +150,75 @@ impl Delivery {
             );
             self.find_denied_copies(&letters).await?;
         }
+        agenda.renew(&routes);
+        Ok(routes)
+    }
+
+    /// Serves each due route once. Returns how long it can wait then, or `None` if no record waits.
+    async fn serve_routes(
+        &self,
+        appender: &BatchAppender,
+        agenda: &mut Agenda,
+    ) -> Result<Option<Duration>, StateStoreError> {
+        let (routes, is_survey) = match self.due_routes(agenda).await? {
+            Some(routes) => (routes, false),
+            None => (self.survey(agenda).await?, true),
+        };
         // A route waits for its outgoing batch, to keep its order.
         let busy = BTreeSet::from_iter(
             routes.iter().filter_map(|it| Some(Outgoing::of(&it.route)?.origin.to_row())),
         );
-        let mut wait = periodic::DELIVERY;
+        let now = self.env.clock.wall();
         let mut due = Vec::new();
         let mut outdated = Vec::new();
         for summary in &routes {
-            if busy.contains(&summary.route.to_row()) {
+            let route = &summary.route;
+            if busy.contains(&route.to_row()) {
+                agenda.hold(route);
                 continue;
             }
             match self.next_step(summary).await {
+                Ok(NextStep::NotDue) => {
+                    agenda.list(route, summary.first_due);
+                    continue;
+                }
+                Ok(NextStep::Append(topic, partition)) => {
+                    let until = self.due_until(summary);
+                    due.push((DueRoute { route, topic, partition, until }, summary.first_due.min(now)));
+                    continue;
+                }
                 Ok(NextStep::Move(topic)) => outdated.push((summary, Some(topic))),
                 Ok(NextStep::Delete) => outdated.push((summary, None)),
-                Ok(NextStep::Wait(time)) => wait = wait.min(time),
-                Ok(NextStep::Append(topic, partition)) => due.push(DueRoute {
-                    route: &summary.route,
-                    topic,
-                    partition,
-                    until: self.due_until(summary),
-                }),
-                Err(error) => self.report(&summary.route, &error),
+                Ok(NextStep::Wait(time)) => agenda.expire_within(time),
+                Err(error) => self.report(route, &error),
             }
+            agenda.hold(route);
         }
         // New records must not overtake earlier ones that have yet to move.
         for (earlier, topic) in outdated.iter().filter(|it| it.0.first_due <= self.due_until(it.0)) {
-            due.retain(|it| it.route.source != earlier.route.source || it.route.topic() != topic.as_ref());
+            due.retain(|(it, _)| {
+                it.route.source != earlier.route.source || it.route.topic() != topic.as_ref()
+            });
         }
-        // Each route gets an equal part of a round, so that a backlog in some does not delay the others.
-        let bytes_each = (ROUND_BYTES / due.len().max(1)).min(copies::STEP_BYTES);
-        while !due.is_empty() {
-            let Ok(_turn) = self.appending.acquire().await else { return Ok(None) };
-            if self.append_round(appender, &mut due, bytes_each).await? {
-                wait = Duration::ZERO;
+        // The routes stay listed after their appends, so the next round finds the rest of their records.
+        due.iter().for_each(|(it, time)| agenda.list(it.route, *time));
+        if !due.is_empty() && agenda.linger().is_zero() {
+            agenda.begin_round(now);
+            let tried = Vec::from_iter(due.iter().map(|it| it.0.route));
+            let mut due = Vec::from_iter(due.into_iter().map(|it| it.0));
+            // Each route gets an equal part of a round, so that a backlog in some does not delay the others.
+            let bytes_each = (ROUND_BYTES / due.len()).min(copies::STEP_BYTES);
+            let mut served = Served::default();
+            while !due.is_empty() {
+                let Ok(_turn) = self.appending.acquire().await else { return Ok(None) };
+                self.append_round(appender, &mut due, bytes_each, &mut served).await?;
+            }
+            if served.appended < tried.len() || tried.iter().any(|it| is_outgoing(it)) {
+                tried.iter().for_each(|it| agenda.hold(it));
+                // If nothing got further after a survey, another one would not help yet.
+                if served.appended > 0 || served.has_diverted || !is_survey {
+                    agenda.expire();
+                }
             }
         }
         // A round has one step of a move, so that a large move delays neither due records nor small moves.
@@ -142,11 +227,15 @@ impl Delivery {
         for route in outdated.iter().map(|it| &it.0.route).filter(|it| is_own(it)) {
             let Ok(_turn) = self.appending.acquire().await else { return Ok(None) };
             match self.move_some(route).await {
-                Ok(()) => return Ok(Some(Duration::ZERO)),
+                Ok(()) => {
+                    agenda.expire();
+                    break;
+                }
                 Err(error) => self.report(route, &error),
             }
         }
-        Ok((!routes.is_empty()).then_some(wait))
+        let is_idle = is_survey && routes.is_empty();
+        Ok((!is_idle).then(|| agenda.wait(self.env.clock.wall())))
     }
 
     /// Also creates a missing dead-letter topic if the settings allow that.
@@ -176,9 +265,8 @@ impl Delivery {
         };
         match target {
             Ok((topic, partition)) if self.env.ownership.leads(&topic.partitions[partition as usize]) => {
-                let wait_ms = summary.first_due.0.saturating_sub(self.due_until(summary).0);
-                let wait = Duration::from_millis(wait_ms.max(0).unsigned_abs());
-                Ok(if wait.is_zero() { NextStep::Append(topic, partition) } else { NextStep::Wait(wait) })
+                let is_due = summary.first_due <= self.due_until(summary);
+                Ok(if is_due { NextStep::Append(topic, partition) } else { NextStep::NotDue })
             }
             Err(Obstacle::Missing) if jobs.is_some() => {
                 if !self.env.ownership.coordinates(&route.source) {
@@ -237,13 +325,14 @@ impl Delivery {
         Ok(NextStep::Wait(periodic::DELIVERY))
     }
 
-    /// Appends one batch for each of the last routes, and removes these routes from `due`. Returns whether any route got further.
+    /// Appends one batch for each of the last routes, and removes these routes from `due`.
     async fn append_round(
         &self,
         appender: &BatchAppender,
         due: &mut Vec<DueRoute<'_>>,
         bytes_each: usize,
-    ) -> Result<bool, StateStoreError> {
+        served: &mut Served,
+    ) -> Result<(), StateStoreError> {
         let mut begun = Vec::new();
         let mut bytes = 0;
         while bytes < 2 * ROUND_BYTES
@@ -257,11 +346,10 @@ impl Delivery {
         }
         let mut tickets = Vec::new();
         let mut appended = Vec::new();
-        let mut has_changed = false;
         for (mut attempt, commit) in begun {
             match self.append_outgoing(appender, &mut attempt, commit).await {
                 Ok(Some(ticket)) => tickets.push((attempt, ticket)),
-                Ok(None) => has_changed = true,
+                Ok(None) => served.has_diverted = true,
                 Err(error) => self.report(attempt.due.route, &error),
             }
         }
@@ -272,12 +360,13 @@ impl Delivery {
             }
         }
         if appended.is_empty() {
-            return Ok(has_changed);
+            return Ok(());
         }
         let removals = appended.iter().map(Attempt::removal).collect();
         self.env.storage.groups().change_queues(removals).await?;
         appended.iter().for_each(|it| self.finish_attempt(it));
-        Ok(true)
+        served.appended += appended.len();
+        Ok(())
     }
 
     pub(super) fn report(&self, route: &Route, error: &dyn Display) {

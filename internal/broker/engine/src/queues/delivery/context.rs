@@ -7,7 +7,7 @@ use ottla_storage::RouteRow;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
-use super::producers::Producers;
+use super::{agenda::Additions, producers::Producers};
 use crate::{
     Catalog, Controller, Env, WaitingRecords,
     queues::Queues,
@@ -30,6 +30,7 @@ pub struct Delivery {
     pub(super) resending: tokio::sync::Mutex<()>,
     /// Tells that a window with dead records was dropped.
     pub(super) lost_window: Notify,
+    pub(super) additions: Additions,
     pub(super) producers: Producers,
     /// The routes whose owner may not read the first letter's copy, each with that letter's due time and source topic.
     pub(super) denied_copies: Mutex<BTreeMap<RouteRow, (TimestampMs, String)>>,
@@ -76,6 +77,7 @@ impl Delivery {
             appending: Semaphore::new(1),
             resending: Default::default(),
             lost_window: Notify::new(),
+            additions: Additions::default(),
             producers: Producers::new(transactions),
             denied_copies: Mutex::default(),
             oversized: Mutex::default(),

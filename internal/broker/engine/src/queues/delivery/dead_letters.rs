@@ -15,6 +15,7 @@ use ottla_storage::{
 use tokio::time::{sleep, timeout};
 
 use super::{
+    agenda::Additions,
     context::Delivery,
     copies,
     letter::{self, Job},
@@ -119,9 +120,10 @@ impl Delivery {
             letters =
                 Some(QueueChange::Add(route.to_row(), self.build_fitting_letters(queue, &mut dead).await?));
         }
+        let added = Additions::of(letters.as_slice());
         if let Some(written) = queue.finish(dead, letters) {
             written.await?;
-            self.waiting.changed.notify_one();
+            self.additions.note(added);
         }
         Ok(true)
     }

@@ -17,6 +17,7 @@
 //! | `scheduled` | lists and cancels them |
 //! | `scan`, `uncopied` | find the scheduled records to list or cancel: in the database, and in their source topic |
 //! | `append` | serves the routes whose records are due, in rounds |
+//! | `agenda` | remembers when each route is due, and spaces the rounds |
 //! | `outgoing`, `producers` | appends each batch exactly once; the idempotent producers for that |
 //! | `permissions` | checks the owners of routes |
 //! | `routes` | decides where pending records go, and moves them when their topic appears or changes |
@@ -28,6 +29,7 @@
 //!
 //! `topics/waiting_records.rs` cancels scheduled records when their topics are deleted. `docs/internals/queues.md` explains the whole.
 
+mod agenda;
 mod append;
 mod context;
 mod copies;

@@ -1,7 +1,12 @@
 //! Schedules. The leader reads the committed records of a topic with `schedule.target`. One commit stores their copies as pending
 //! records and moves its position, which is the row of the empty group. Retention and compaction stop at that position.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    mem,
+    sync::Arc,
+    time::Duration,
+};
 
 use ottla_health::catalogue::SKIPPED_RECORDS;
 use ottla_records::{Offset, Record};
@@ -11,7 +16,7 @@ use ottla_storage::{
 };
 use tokio::time::sleep;
 
-use super::{context::Delivery, copies, letter};
+use super::{agenda::Additions, context::Delivery, copies, letter};
 use crate::{
     Topic, Watcher,
     metadata::ownership::ShardWatch,
@@ -67,32 +72,42 @@ impl Delivery {
                 sleep(IDLE_INTERVAL).await;
             }
             let watch = watcher.watch(sources.iter().map(|(_, it)| it.log()));
+            let by_log =
+                BTreeMap::from_iter(sources.iter().enumerate().map(|(at, it)| (it.1.log().id(), at)));
+            // The indexes of the sources that may have records to copy.
+            let mut ready = BTreeSet::from_iter(0..sources.len());
             let mut paused = BTreeMap::new();
             loop {
-                let mut has_more = false;
                 // A step after a pause claims the position again. That would make the cancellation of a full schedule fail.
-                paused.retain(|_, until| self.waiting.is_full() || *until > self.env.clock.monotonic());
-                for (key, source) in &sources {
-                    if paused.contains_key(key) {
+                if !self.waiting.is_full() {
+                    let now = self.env.clock.monotonic();
+                    ready.extend(paused.extract_if(.., |_, until| *until <= now).map(|(at, _)| at));
+                }
+                for at in mem::take(&mut ready) {
+                    if paused.contains_key(&at) {
                         continue;
                     }
+                    let (key, source) = &sources[at];
                     let stepped = self.step(source, positions.remove(key)).await;
                     let report = |error: &QueueError| {
                         self.env.failures.failed_in(&source.log().name(), READING, error)
                     };
                     if let Ok(Some(position)) = stepped.inspect_err(report) {
-                        has_more |= position.row.start < source.log().bounds().last_stable;
+                        if position.row.start < source.log().bounds().last_stable {
+                            ready.insert(at);
+                        }
                         positions.insert(key.clone(), position);
                     } else {
-                        paused.insert(key, self.env.clock.monotonic() + PAUSE);
+                        paused.insert(at, self.env.clock.monotonic() + PAUSE);
                     }
                 }
-                let pause = has_more.then_some(Duration::ZERO).or((!paused.is_empty()).then_some(PAUSE));
+                let pause =
+                    (!ready.is_empty()).then_some(Duration::ZERO).or((!paused.is_empty()).then_some(PAUSE));
                 tokio::select! {
                     biased;
                     _ = topics.changed() => break,
                     () = shards.changed() => break,
-                    _ = watch.advanced() => {}
+                    logs = watch.advanced() => ready.extend(logs.iter().filter_map(|log| by_log.get(log))),
                     () = sleep(pause.unwrap_or_default()), if pause.is_some() => {}
                 }
             }
@@ -102,7 +117,7 @@ impl Delivery {
     /// Sorted by their keys.
     fn sources(&self) -> Vec<(ShareKey, Source)> {
         let mut sources = Vec::new();
-        for topic in self.catalog.topics().all() {
+        for topic in self.catalog.topics().schedules() {
             let Some(target) = &topic.settings.schedule_target else { continue };
             for (partition, _) in
                 (0..).zip(&topic.partitions).filter(|(_, log)| self.env.ownership.leads(log))
@@ -151,13 +166,14 @@ impl Delivery {
         }
         row.version += 1;
         changes.insert(0, QueueChange::Advance(row.clone()));
+        let added = Additions::of(&changes);
         match store.change_queues(changes).await {
             // A cancellation has moved the position.
             Err(StateStoreError::Refused(_)) if was_known => return Ok(None),
             changed => changed?,
         }
         source.release_before(row.start);
-        self.waiting.changed.notify_one();
+        self.additions.note(added);
         Ok(Some(Position { row, turn }))
     }
 
