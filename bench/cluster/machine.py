@@ -1,4 +1,4 @@
-"""Starts Postgres and brokers on loopback, for the scripts of this directory."""
+"""Starts Postgres and brokers on loopback, for the scripts of this directory and of bench/costs."""
 
 import argparse
 import glob
@@ -7,7 +7,7 @@ import signal
 import subprocess
 import sys
 import tempfile
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "compat/suites"))
@@ -28,26 +28,25 @@ class Machine:
         self.children: dict[Child, int] = {}
         stack.callback(self.kill)
 
-    def start(self, *command: str, variables: dict[str, str] | None = None, user: str | None = None, stop: int = signal.SIGKILL) -> Child:
+    def start(self, *command: str, user: str | None = None, stop: int = signal.SIGKILL) -> Child:
         output = None if self.options.verbose else subprocess.DEVNULL
-        environment = {"HOME": self.directory, "PATH": os.environ["PATH"], **(variables or {})}
+        environment = {"HOME": self.directory, "PATH": os.environ["PATH"]}
         child = subprocess.Popen(command, cwd=self.directory, env=environment, user=user, stdout=output, stderr=output)
         self.children[child] = stop
         return child
 
-    def start_postgres(self, address: str, *settings: str, primary: str | None = None) -> Child:
-        """Creates a server, or with `primary` a standby of that server, and waits until it answers."""
+    def start_postgres(self, address: str, *settings: str) -> Child:
+        """Creates a server, and waits until it answers."""
         port = address.split(":")[1]
-        program, *flags = ["pg_basebackup", "-R", "-c", "fast", "-d", url(primary)] if primary else ["initdb", "-U", "ottla", "-A", "trust"]
-        assert self.start(f"{POSTGRES}/{program}", *flags, "-N", "-D", port, user=POSTGRES_USER).wait() == 0, f"{program} has failed"
+        assert self.start(f"{POSTGRES}/initdb", "-U", "ottla", "-A", "trust", "-N", "-D", port, user=POSTGRES_USER).wait() == 0, "initdb has failed"
         flags = ["-D", port, "-h", "127.0.0.1", "-p", port, "-k", "", *(f"--{it}" for it in settings)]
         server = self.start(f"{POSTGRES}/postgres", *flags, user=POSTGRES_USER, stop=signal.SIGQUIT)
         until("Postgres", lambda: sql(address, "SELECT 1"))
         return server
 
-    def start_broker(self, binary: str, node: int, address: str, cluster: str, *flags: str, variables: dict[str, str] | None = None) -> Child:
+    def start_broker(self, binary: str, node: int, address: str, cluster: str, *flags: str) -> Child:
         command = ottla_command("--cluster", cluster, "--node-id", str(node), "--listen", address, *flags, program=[binary])
-        return self.start(*command, variables=variables)
+        return self.start(*command)
 
     def wait_for_broker(self, address: str) -> None:
         until("a broker", lambda: succeeds(self.options.ottla, "topic", "list", "-b", address))
@@ -56,12 +55,11 @@ class Machine:
         while self.children:
             child, stop = self.children.popitem()
             child.send_signal(stop)
-            send(child, signal.SIGCONT)
             child.wait()
 
 
-def url(*addresses: str) -> str:
-    return f"postgres://ottla@{','.join(addresses)}/postgres"
+def url(address: str) -> str:
+    return f"postgres://ottla@{address}/postgres"
 
 
 def sql(address: str, text: str) -> str:
@@ -79,10 +77,3 @@ def process_ids(child: Child) -> list[int]:
     if child.poll() is not None:
         return []
     return [child.pid, *map(int, subprocess.run(["ps", "-o", "pid=", "--ppid", str(child.pid)], capture_output=True).stdout.split())]
-
-
-def send(child: Child, number: int) -> None:
-    """Signals a process and its children."""
-    for pid in process_ids(child):
-        with suppress(ProcessLookupError):
-            os.kill(pid, number)

@@ -1,4 +1,4 @@
-"""Runs the Karapace in the cache of compat/. bench/registry uses this module too."""
+"""Runs the Karapace in the cache of compat/."""
 import json
 import os
 import socket

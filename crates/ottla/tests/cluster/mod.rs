@@ -1,7 +1,7 @@
 //! Three brokers as processes, over a real Postgres and a real S3 server. `.ci/check-cluster` runs these tests.
 //!
 //! `OTTLA_CLUSTER_ROUNDS=10` repeats the timed faults, and then requires their medians. `OTTLA_BINARY` names a release build
-//! for that. `bench/cluster/README.md` has the commands and the results.
+//! for that. `bench/cluster/README.md` has the commands and the requirements.
 
 #![allow(clippy::disallowed_methods, reason = "the tests wait for other processes")]
 
