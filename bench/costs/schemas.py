@@ -167,8 +167,8 @@ GROUPS = [
         *(Case(f"schema-decode-{name}", "`consume`", "{n:,} events", decode(FORMATS[name]), FROM_JSON, 4) for name in ("avro", "protobuf")),
     ]),
     Group(200, [
-        Case("schema-branches-if", "Kafka", "10,000 records; `if` and `then` for {n:,} types", validate(json_types("allOf")), Reference("Ajv", ajv(json_types("allOf"))), 2),
-        Case("schema-branches-one-of", "Kafka", "10,000 records; `oneOf` with {n:,} types", validate(json_types("oneOf")), Reference("Ajv", ajv(json_types("oneOf"))), 2),
+        Case("schema-branches-if", "Kafka", "10,000 records; `if` and `then` for {n:,} types", validate(json_types("allOf")), Reference("Ajv", ajv(json_types("allOf"))), 1),
+        Case("schema-branches-one-of", "Kafka", "10,000 records; `oneOf` with {n:,} types", validate(json_types("oneOf")), Reference("Ajv", ajv(json_types("oneOf"))), 1),
         Case("schema-branches-avro", "`produce --schema`", "10,000 records; a union of {n:,} records, without a tag", encode(avro_types),
              Reference("Protobuf's `oneof`", encode(protobuf_types)), 3),
     ]),
