@@ -8,7 +8,7 @@ use ottla_storage::{ReadError, StateStoreError};
 use thiserror::Error;
 use tokio::sync::Notify;
 
-use super::pressure::Pressure;
+use super::{kept::ExcerptMemory, pressure::Pressure};
 use crate::{Catalog, Env, WaitingRecords, records::RecordReader};
 
 #[derive(Clone, Debug, Error)]
@@ -35,6 +35,7 @@ pub(super) struct QueueContext {
     pub(super) catalog: Arc<Catalog>,
     pub(super) reader: RecordReader,
     pub(super) memory: Budget,
+    pub(super) excerpts: ExcerptMemory,
     pub(super) waiting: Arc<WaitingRecords>,
     pub(super) has_dead_records: Notify,
     pub(super) has_pages_to_move: Notify,
@@ -43,7 +44,12 @@ pub(super) struct QueueContext {
 
 impl QueueContext {
     pub(super) fn pressure(&self) -> Pressure {
-        Pressure::of(self.memory.used(), self.memory.total())
+        Pressure::of(self.needed_bytes(), self.memory.total())
+    }
+
+    /// The used memory without that of excerpts, which are dropped when the pressure rises.
+    pub(super) fn needed_bytes(&self) -> usize {
+        self.memory.used().saturating_sub(self.excerpts.used())
     }
 
     pub(super) fn reserve(&self, bytes: usize) -> Result<Reservation, QueueError> {

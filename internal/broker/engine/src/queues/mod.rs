@@ -10,6 +10,7 @@
 //! | `pace` | how many jobs a fetch may take |
 //! | `isolation` | lets a job that may have crashed a worker run alone |
 //! | `cut` | removes the records that a fetch has not acquired from its batches |
+//! | `kept` | keeps the next records of a large batch between fetches; `excerpt` holds them |
 //! | `jobs` | acquires decoded records |
 //! | `failure_notes` | why attempts have failed, for dead letters |
 //! | `pages` | moves parts of large windows to the store and back |
@@ -33,11 +34,13 @@ mod cut;
 mod dead_rows;
 pub mod delivery;
 mod empty_offsets;
+mod excerpt;
 mod failure_notes;
 mod fetch;
 mod finished_jobs;
 mod isolation;
 mod jobs;
+mod kept;
 mod outcomes;
 mod pace;
 mod pages;

@@ -8,7 +8,7 @@ use std::{
     fmt,
     future::ready,
     ops::{Range, RangeInclusive},
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::AtomicU8},
     time::Duration,
 };
 
@@ -27,6 +27,7 @@ use tokio::sync::Notify;
 use super::{
     context::{QueueContext, QueueError},
     failure_notes::{FailureNote, Notes},
+    kept::KeptExcerpts,
     outcomes::ReportedLosses,
     pressure::Pressure,
     remaining_offsets::RemainingOffsets,
@@ -51,6 +52,10 @@ pub struct Queue {
     /// Held while the row or the log is read, so that members do not read the same records. It also guards the decoded
     /// offsets that the last fetch has left for the next one.
     pub(super) turn: tokio::sync::Mutex<Option<Box<RemainingOffsets>>>,
+    /// Held while an excerpt is made, so that members do not open the same batch.
+    pub(super) kept: tokio::sync::Mutex<KeptExcerpts>,
+    /// How many more calls of [`take_jobs`](Self::take_jobs) expect a small batch.
+    pub(super) small_takes: AtomicU8,
     state: Mutex<Option<Loaded>>,
     /// One for each session that fetches from the queue.
     waiters: Mutex<Vec<Weak<Notify>>>,
@@ -99,8 +104,8 @@ impl Queue {
             return Err(QueueError::NoMemory);
         }
         let _memory = context.reserve(QUEUE_BYTES + key.group.len())?;
-        let (turn, state, waiters) = Default::default();
-        Ok(Self { context, key, topic_name, log, turn, state, waiters, _memory })
+        let (turn, kept, small_takes, state, waiters) = Default::default();
+        Ok(Self { context, key, topic_name, log, turn, kept, small_takes, state, waiters, _memory })
     }
 
     pub fn log(&self) -> &Arc<dyn Log> {
@@ -285,6 +290,9 @@ impl Queue {
 
     /// Ends the locks and waits that are due, and stores what has changed.
     pub(super) fn tick(&self) {
+        if let Ok(mut kept) = self.kept.try_lock() {
+            kept.tick(&self.context);
+        }
         // Nobody else may be waiting for the last write, and only a poll shows its failure.
         let written = self.state.lock().as_ref().map(|it| it.written.clone());
         written.and_then(FutureExt::now_or_never);

@@ -19,6 +19,7 @@ use super::{
     context::{QueueContext, QueueError},
     empty_offsets::EmptyOffsets,
     isolation::Members,
+    kept::ExcerptMemory,
     pressure,
     queue::Queue,
 };
@@ -55,6 +56,7 @@ impl Queues {
             env,
             catalog,
             reader,
+            excerpts: ExcerptMemory::new(memory.total()),
             memory,
             waiting,
             has_dead_records: Notify::new(),
@@ -138,7 +140,7 @@ impl Queues {
 
     /// Whether queues use so much of their memory that they will soon slow down.
     pub(crate) fn is_memory_almost_full(&self) -> bool {
-        pressure::is_almost_full(self.memory().used(), self.memory().total())
+        pressure::is_almost_full(self.context.needed_bytes(), self.memory().total())
     }
 
     /// The share groups whose records in back-off keep new ones from the members, with the number of such partitions on this broker.

@@ -122,6 +122,25 @@ fn a_retry_sends_only_its_own_records_in_any_codec() {
 }
 
 #[test]
+fn single_jobs_of_a_compressed_batch_come_from_an_excerpt() {
+    let random = SeededRandom::new(1);
+    let values = Vec::from_iter((0..1000).map(|_| random.next_u64().to_string()));
+    let whole = RecordBatch::parse(batch(&Vec::from_iter(values.iter().map(String::as_str)))).unwrap();
+    let broker = TestBroker::in_memory(&[]);
+    let topic = filled(&broker, 1, &recompress(&whole, Compression::Zstd, 1 << 30).unwrap());
+    configure(&mut broker.client(), &[]);
+    let mut members = ["one", "other"].map(|id| Member::join(&broker, id, &topic));
+    for (offset, value) in values.iter().enumerate().take(20) {
+        let member = &mut members[offset % 2];
+        let exact = ShareFetchRequest { share_acquire_mode: 1, ..member.request(&[], 1, 0) };
+        let partition = member.client.call(2, &exact).responses.remove(0).partitions.remove(0);
+        // Only an excerpt gives uncompressed records.
+        let codec = if offset == 0 { Compression::Zstd } else { Compression::None };
+        assert_eq!(sent(partition, codec), [(offset as i64, value.clone())]);
+    }
+}
+
+#[test]
 fn a_connection_is_idle_only_without_locks() {
     let broker = TestBroker::start(&["connections.max.idle.ms=1000"]);
     let topic = filled(&broker, 1, &batch(&["a"]));

@@ -16,7 +16,7 @@ use ottla_protocol::{
     },
 };
 use ottla_records::LogId;
-use ottla_storage::{Log, OffsetKey, Read};
+use ottla_storage::{OffsetKey, Read};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{Refusal, acknowledge, by_topic, key_of, refusal};
@@ -298,7 +298,7 @@ async fn take(
                 // The offsets may include gaps, and a record that must come alone uses up the whole request.
                 let offsets: i64 = acquired.iter().map(|it| it.offsets.end - it.offsets.start).sum();
                 results.jobs += offsets.min(wanted - asked.records);
-                let parts = batches(context, queue.log(), read, bytes, cut).await;
+                let parts = batches(context, queue, read, bytes, cut).await;
                 results.add(*key, queue, parts, acquired);
                 if begun.elapsed() >= TAKING_MAX {
                     break;
@@ -310,16 +310,11 @@ async fn take(
 }
 
 /// The batches in the first `len` bytes of a read. They stay whole if the cut fails, or if its result finds no memory.
-async fn batches(
-    context: &Context,
-    log: &Arc<dyn Log>,
-    read: Read,
-    len: usize,
-    cut: Option<Cut>,
-) -> Vec<Part> {
+async fn batches(context: &Context, queue: &Queue, read: Read, len: usize, cut: Option<Cut>) -> Vec<Part> {
+    let log = queue.log();
     let Some(cut) = cut else { return first_bytes(parts(context, log, read), len) };
     let whole = Part::Reread { origin: origin(log, read.origin.clone()), len };
-    let cut = cut.apply(read, context.broker().workers()).await.and_then(|bytes| {
+    let cut = cut.apply(queue, read, context.broker().workers()).await.and_then(|bytes| {
         let _memory = Box::new(context.memory.try_reserve_converted(bytes.len())?);
         Some(Part::Converted { bytes, _memory })
     });
