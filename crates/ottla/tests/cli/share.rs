@@ -62,6 +62,16 @@ fn a_failed_write_costs_one_delivery_of_one_record() {
 }
 
 #[test]
+fn a_file_gets_batches_but_no_record_beyond_the_count() {
+    // With this limit, a record that a command acquires in vain is lost at the second time.
+    let (_broker, shell) = start("seq 1500", "share.delivery.count.limit=2");
+    shell.check(
+        "for n in 700 20 40 740; do ottla consume jobs --share g -q -n $n --idle 20s >>out; done; seq 1500 | cmp - out",
+        "",
+    );
+}
+
+#[test]
 fn locks_outlast_a_blocked_output() {
     // A record is larger than the pipe.
     let (_broker, shell) = start("printf '%0100000d\\n' 1 2 3 4", "share.record.lock.duration.ms=3000");

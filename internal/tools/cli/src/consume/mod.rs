@@ -8,6 +8,7 @@ pub(crate) mod output;
 mod range;
 mod schemas;
 pub(crate) mod share;
+mod share_batch;
 mod source;
 pub mod template;
 pub(crate) mod unreadable;
@@ -86,7 +87,7 @@ pub struct Flags {
     #[arg(long, value_name = "GROUP")]
     #[arg(conflicts_with_all = ["group", "include", "partition", "from", "until", "read_committed", "grep", "text", "filter"])]
     pub(crate) share: Option<String>,
-    /// With --share: acquire, print and accept up to this many records at a time [default: 1]
+    /// With --share: acquire, print and accept up to this many records at a time [default: 1, or up to 500 into a file]
     #[arg(long, value_name = "N", requires = "share", value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) batch: Option<u16>,
     /// Read only these partitions. Can be repeated

@@ -127,6 +127,11 @@ impl<'a> Output<'a> {
         if self.query.is_empty() { read } else { format!("{read}, and found {}", self.count) }
     }
 
+    /// Whether it is a regular file, which no reader can block or close.
+    pub fn is_file(&self) -> bool {
+        self.file.metadata().is_ok_and(|it| it.is_file())
+    }
+
     /// Fails if the output refuses even an empty write. A file on a full disk does not.
     pub fn check_writable(&self) -> Result {
         (&self.file).write(&[]).map(drop).map_err(Failure::output)

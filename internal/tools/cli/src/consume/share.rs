@@ -5,18 +5,20 @@
 
 use std::{
     io::{self, IsTerminal},
+    mem,
     pin::pin,
     sync::mpsc::{self, RecvTimeoutError},
     thread,
     time::{Duration, Instant},
 };
 
-use ottla_client::{Admin, ShareConsumer, admin::ConfigResource, consumer::ShareRecord};
+use ottla_client::{Admin, Kafka, ShareConsumer, admin::ConfigResource, consumer::ShareRecord};
 use tokio::time::{sleep, timeout};
 
 use super::{
     Flags, Sink, TICK,
     output::Output,
+    share_batch::ShareBatch,
     unreadable::{StorageWarning, check_storage},
 };
 use crate::{
@@ -37,7 +39,12 @@ pub const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
 pub const FIRST_FETCH: Duration = Duration::from_millis(500);
 
 struct Worker<'a> {
+    kafka: &'a Kafka,
+    group: &'a str,
     consumer: ShareConsumer,
+    batch: ShareBatch,
+    /// The number of records in this member's last write, or 0 before its first.
+    last_printed: u64,
     /// At most one batch from each broker.
     unwritten: Vec<ShareRecord>,
     /// When their locks began or were last renewed.
@@ -68,13 +75,16 @@ pub async fn run(group: &str, flags: &Flags, context: &Context) -> Result {
             "A record counts as done once it is printed. `ottla queue work` waits for a program's outcome.",
         );
     }
-    let records = batch_size(flags, 0).max(1);
-    let consumer =
-        kafka.consumer().group_id(group).max_acquired_records(records).subscribe_shared(&flags.topics)?;
+    let batch = ShareBatch::first(flags.batch, output.is_file());
+    let consumer = join(&kafka, group, flags, batch)?;
     let interrupt = Interrupt::listen()?;
     terminal::take_over_progress();
     let mut worker = Worker {
+        kafka: &kafka,
+        group,
         consumer,
+        batch,
+        last_printed: 0,
         unwritten: Vec::new(),
         locked_at: Instant::now(),
         may_renew,
@@ -98,7 +108,10 @@ impl Worker<'_> {
     async fn copy(&mut self, check: impl AsyncFn() -> Result) -> Result {
         while self.flags.count != Some(self.output.count()) && !self.output.is_closed() {
             if self.unwritten.is_empty() {
-                let first = self.wait(&check).await?;
+                let first = match self.adapt_batch().await? {
+                    None => self.wait(&check).await?,
+                    fetched => fetched,
+                };
                 self.unwritten.extend(first);
                 self.locked_at = Instant::now();
             }
@@ -111,11 +124,32 @@ impl Worker<'_> {
         Ok(())
     }
 
+    /// Joins the group anew if the size of a batch must change. If a running fetch brings a record, it returns that instead.
+    async fn adapt_batch(&mut self) -> Result<Option<ShareRecord>> {
+        let printed = self.output.count();
+        let Some(batch) = self.batch.change(printed, wanted(self.flags, printed), self.last_printed) else {
+            return Ok(None);
+        };
+        let fetched = tokio::select! {
+            record = self.consumer.recv_remaining() => record?,
+            () = self.interrupt.arrived() => None,
+        };
+        if fetched.is_none() && !self.interrupt.has_arrived() {
+            let old = mem::replace(&mut self.consumer, join(self.kafka, self.group, self.flags, batch)?);
+            self.batch = batch;
+            self.last_printed = 0;
+            if let Err(error) = self.context.limit(old.close()).await? {
+                terminal::note(&format!("Some records may be repeated: {error}"));
+            }
+        }
+        Ok(fetched)
+    }
+
     /// Prints and accepts the first unwritten records. The output can block, so another thread renews the locks.
     fn print_batch(&mut self) -> Result {
         let Self { consumer, unwritten, locked_at, may_renew, output, flags, .. } = self;
         let mut received = take_arrived(consumer, unwritten);
-        let count = batch_size(flags, output.count()).min(unwritten.len());
+        let count = unwritten.len().min(wanted(flags, output.count()).min(self.batch.size()) as usize);
         let batch = Vec::from_iter(unwritten[..count].iter().map(|it| it.as_record().clone()));
         let mut renew_until = |printed: mpsc::Receiver<()>| {
             while printed.recv_timeout(RENEWAL_INTERVAL.saturating_sub(locked_at.elapsed()))
@@ -140,6 +174,7 @@ impl Worker<'_> {
             output.wait_until_read()
         })?;
         unwritten.drain(..count).for_each(ShareRecord::accept);
+        self.last_printed = count as u64;
         received
     }
 
@@ -175,7 +210,8 @@ impl Worker<'_> {
             }
             let has_partitions = !consumer.assignment().is_empty();
             assigned_at = has_partitions.then(|| assigned_at.unwrap_or_else(Instant::now));
-            let has_fetched = assigned_at.is_some_and(|at| output.has_read() || at.elapsed() >= FIRST_FETCH);
+            let has_fetched =
+                assigned_at.is_some_and(|at| self.last_printed > 0 || at.elapsed() >= FIRST_FETCH);
             if flags.idle.is_some_and(|limit| since.elapsed() >= limit)
                 && (has_fetched || since.elapsed() > context.timeout())
             {
@@ -190,10 +226,19 @@ impl Worker<'_> {
     }
 }
 
-/// The most records to print next.
-fn batch_size(flags: &Flags, printed: u64) -> usize {
-    let wanted = flags.count.map_or(u64::MAX, |count| count - printed);
-    wanted.min(flags.batch.unwrap_or(1).into()) as usize
+fn join(kafka: &Kafka, group: &str, flags: &Flags, batch: ShareBatch) -> Result<ShareConsumer> {
+    let records = batch.size().min(wanted(flags, 0)).max(1) as usize;
+    let mut builder = kafka.consumer().group_id(group).max_acquired_records(records);
+    if flags.count.is_some() && matches!(batch, ShareBatch::File(_)) {
+        // Otherwise each broker could send that many.
+        builder = builder.max_unfinished_records(records);
+    }
+    Ok(builder.subscribe_shared(&flags.topics)?)
+}
+
+/// How many more records the command may print.
+fn wanted(flags: &Flags, printed: u64) -> u64 {
+    flags.count.map_or(u64::MAX, |count| count - printed)
 }
 
 /// Takes the records that the consumer has acquired already.
