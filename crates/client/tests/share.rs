@@ -169,6 +169,25 @@ async fn a_limited_member_fetches_only_as_many_records_as_it_has_finished() {
 }
 
 #[tokio::test]
+async fn a_new_limit_applies_to_the_next_fetch() {
+    let broker = TestBroker::start(&[]);
+    let kafka = prepare(client(&broker), 1, &[]).await;
+    produce(&kafka, 0, 0..10).await;
+    let mut consumer = member(&kafka, 1);
+    for numbers in [0..1, 1..5, 5..7] {
+        consumer.set_max_acquired_records(numbers.clone().count()).unwrap();
+        expect(&mut consumer, numbers.start, 1).await.accept();
+        for number in numbers.skip(1) {
+            let record = consumer.try_recv().unwrap().unwrap();
+            assert_eq!(value(record.as_record()), number);
+            record.accept();
+        }
+        assert!(consumer.recv_remaining().await.unwrap().is_none());
+    }
+    assert_eq!(consumer.set_max_acquired_records(0).unwrap_err().kind(), ErrorKind::Config);
+}
+
+#[tokio::test]
 async fn an_accept_does_not_reach_the_successor_of_its_topic() {
     let broker = TestBroker::start(&[]);
     let kafka = prepare(client(&broker), 1, &[]).await;

@@ -74,6 +74,8 @@ pub(super) struct Ledger {
     pub(super) error: Option<Error>,
     /// Whether the reader has run out of records. Nothing is fetched earlier, because locks run from the fetch on.
     pub(super) wants_records: bool,
+    /// The most records that a new fetch asks for.
+    pub(super) records_max: i32,
     /// When the reader last took a response, or waited for one.
     pub(super) asked_at: Instant,
     /// Whether a commit waits, so that acknowledgements must not linger.
@@ -136,12 +138,13 @@ pub(super) struct PartitionAcks {
 }
 
 impl SharedLedger {
-    pub(super) fn new() -> Arc<Self> {
+    pub(super) fn new(records_max: i32) -> Arc<Self> {
         let ledger = Ledger {
             leaders: BTreeMap::new(),
             arrived: VecDeque::new(),
             error: None,
             wants_records: false,
+            records_max,
             asked_at: Instant::now(),
             is_committing: false,
             is_closing: false,

@@ -71,11 +71,7 @@ impl ConsumerBuilder {
     ) -> Result<ShareConsumer, Error> {
         let Self { kafka, config, max_acquired_records, max_unfinished_records } = self;
         config.validate(kafka.config())?;
-        let records_max = i32::try_from(max_acquired_records).ok().filter(|it| *it > 0).ok_or_else(|| {
-            let what =
-                format!("max_acquired_records, {max_acquired_records}, must be from 1 to {}", i32::MAX);
-            Error::new(ErrorKind::Config, what)
-        })?;
+        let records_max = checked_limit(max_acquired_records)?;
         if max_unfinished_records == Some(0) {
             return Err(Error::new(ErrorKind::Config, "max_unfinished_records must be at least 1"));
         }
@@ -136,6 +132,16 @@ impl ShareConsumer {
     /// The same as [`recv`](Self::recv).
     pub fn try_recv(&mut self) -> Result<Option<ShareRecord>, Error> {
         Ok(if let Next::Record(record) = self.next()? { Some(record) } else { None })
+    }
+
+    /// Changes [`max_acquired_records`](ConsumerBuilder::max_acquired_records) for the fetches that start from now on. A running
+    /// fetch keeps its limit; [`recv_remaining`](Self::recv_remaining) waits for it.
+    ///
+    /// # Errors
+    /// `Config` if the number is not from 1 to 2^31 - 1.
+    pub fn set_max_acquired_records(&mut self, records: usize) -> Result<(), Error> {
+        self.shared.ledger.lock().records_max = checked_limit(records)?;
+        Ok(())
     }
 
     /// Lets no further fetch start until the next [`recv`](Self::recv). Otherwise a `recv` that was dropped still gets records.
@@ -312,4 +318,11 @@ impl fmt::Debug for ShareConsumer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ShareConsumer").field("assignment", &self.assignment()).finish_non_exhaustive()
     }
+}
+
+fn checked_limit(records: usize) -> Result<i32, Error> {
+    i32::try_from(records).ok().filter(|it| *it > 0).ok_or_else(|| {
+        let what = format!("max_acquired_records, {records}, must be from 1 to {}", i32::MAX);
+        Error::new(ErrorKind::Config, what)
+    })
 }

@@ -90,6 +90,7 @@ struct Outgoing {
 enum Step {
     Fetch {
         space: Reservation,
+        records_max: i32,
         slots: Option<FetchSlots>,
         may_wait: bool,
     },
@@ -118,7 +119,9 @@ impl<'a> Session<'a> {
     pub(super) async fn run(mut self) {
         loop {
             let done = match self.next_step().await {
-                Step::Fetch { space, slots, may_wait } => self.fetch(space, slots, may_wait).await,
+                Step::Fetch { space, records_max, slots, may_wait } => {
+                    self.fetch(space, records_max, slots, may_wait).await
+                }
                 Step::Acknowledge => self.acknowledge(false).await,
                 Step::Close if self.epoch != OPENS => {
                     return self.acknowledge(true).await.unwrap_or_else(|error| self.fail(error));
@@ -177,10 +180,10 @@ impl<'a> Session<'a> {
             if ledger.wants_records {
                 ledger.leaders.entry(self.broker).or_default().is_fetching = true;
                 let leaders = ledger.leaders.values().filter(|it| !it.partitions.is_empty()).count();
+                let records_max = ledger.records_max;
                 let slots = self.member.slots.as_ref().zip(turn.as_mut().take_output().flatten());
-                let slots =
-                    slots.map(|(all, first)| all.fill(first, leaders, self.member.records_max as usize));
-                return Step::Fetch { space, may_wait: slots.is_none() || leaders == 1, slots };
+                let slots = slots.map(|(all, first)| all.fill(first, leaders, records_max as usize));
+                return Step::Fetch { space, records_max, may_wait: slots.is_none() || leaders == 1, slots };
             }
         }
     }
@@ -188,6 +191,7 @@ impl<'a> Session<'a> {
     async fn fetch(
         &mut self,
         mut space: Reservation,
+        records_max: i32,
         slots: Option<FetchSlots>,
         may_wait: bool,
     ) -> Result<(), Error> {
@@ -203,11 +207,11 @@ impl<'a> Session<'a> {
         let is_busy = Arc::strong_count(&session) > 2;
         let wait = if is_busy { config.fetch_max_wait.min(BUSY_WAIT_MAX) } else { config.fetch_max_wait };
         let wait = if may_wait { wait } else { Duration::ZERO };
-        let records = slots.as_ref().map_or(member.records_max, |it| it.count() as i32);
+        let records = slots.as_ref().map_or(records_max, |it| it.count() as i32);
         let request = self.fetch_request(&assigned, &outcomes, wait, space.bytes(), records);
         let framing = FRAMING
             + (assigned.len() + outcomes.len()) * FRAMING_OF_PARTITION
-            + (member.records_max as usize).saturating_mul(FRAMING_OF_RECORD).min(SPACE_MIN);
+            + (records_max as usize).saturating_mul(FRAMING_OF_RECORD).min(SPACE_MIN);
         let mut under_way = UnderWay::begin(member.kafka.counters());
         let metrics = member.kafka.counters().brokers.row(&self.broker);
         metrics.lock().fetch_requests += 1;
