@@ -4,21 +4,21 @@
 //! Any other record that the command holds at its end has used up a delivery. So it acquires few records, and as late as it can.
 
 use std::{
+    collections::BTreeSet,
     io::{self, IsTerminal},
-    mem,
     pin::pin,
     sync::mpsc::{self, RecvTimeoutError},
     thread,
     time::{Duration, Instant},
 };
 
-use ottla_client::{Admin, Kafka, ShareConsumer, admin::ConfigResource, consumer::ShareRecord};
+use ottla_client::{Admin, ShareConsumer, admin::ConfigResource, consumer::ShareRecord};
 use tokio::time::{sleep, timeout};
 
 use super::{
     Flags, Sink, TICK,
     output::Output,
-    share_batch::ShareBatch,
+    share_batch::{FILE_BATCH, ShareBatch},
     unreadable::{StorageWarning, check_storage},
 };
 use crate::{
@@ -39,12 +39,10 @@ pub const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
 pub const FIRST_FETCH: Duration = Duration::from_millis(500);
 
 struct Worker<'a> {
-    kafka: &'a Kafka,
-    group: &'a str,
     consumer: ShareConsumer,
     batch: ShareBatch,
-    /// The number of records in this member's last write, or 0 before its first.
-    last_printed: u64,
+    /// The limit that the consumer has for a fetch.
+    fetch_size: usize,
     /// At most one batch from each broker.
     unwritten: Vec<ShareRecord>,
     /// When their locks began or were last renewed.
@@ -65,9 +63,11 @@ pub async fn run(group: &str, flags: &Flags, context: &Context) -> Result {
     let kafka = context.connect(&[], &[]).await?;
     let admin = kafka.admin();
     let mut partitions = Vec::new();
+    let mut leaders = BTreeSet::new();
     output.decoder.connect(&admin);
     for topic in lookup::topics(&admin, &flags.topics).await? {
         partitions.extend(lookup::partitions(&topic, &[])?);
+        leaders.extend(topic.partitions.iter().map(|it| it.leader));
     }
     let may_renew = check_group(&admin, group, &flags.topics).await?;
     if io::stderr().is_terminal() && !io::stdout().is_terminal() && !flags.quiet {
@@ -75,16 +75,25 @@ pub async fn run(group: &str, flags: &Flags, context: &Context) -> Result {
             "A record counts as done once it is printed. `ottla queue work` waits for a program's outcome.",
         );
     }
-    let batch = ShareBatch::first(flags.batch, output.is_file());
-    let consumer = join(&kafka, group, flags, batch)?;
+    let batch = ShareBatch {
+        flag: flags.batch,
+        count: flags.count,
+        is_file: output.is_file(),
+        leaders: leaders.len(),
+    };
+    let fetch_size = batch.fetch_size(0);
+    let mut builder = kafka.consumer().group_id(group).max_acquired_records(fetch_size);
+    if batch.grows() && flags.count.is_some() {
+        // With this limit, no fetch waits at an idle broker while another broker has records.
+        builder = builder.max_unfinished_records(FILE_BATCH);
+    }
+    let consumer = builder.subscribe_shared(&flags.topics)?;
     let interrupt = Interrupt::listen()?;
     terminal::take_over_progress();
     let mut worker = Worker {
-        kafka: &kafka,
-        group,
         consumer,
         batch,
-        last_printed: 0,
+        fetch_size,
         unwritten: Vec::new(),
         locked_at: Instant::now(),
         may_renew,
@@ -108,7 +117,7 @@ impl Worker<'_> {
     async fn copy(&mut self, check: impl AsyncFn() -> Result) -> Result {
         while self.flags.count != Some(self.output.count()) && !self.output.is_closed() {
             if self.unwritten.is_empty() {
-                let first = match self.adapt_batch().await? {
+                let first = match self.adapt_fetch_size().await? {
                     None => self.wait(&check).await?,
                     fetched => fetched,
                 };
@@ -124,32 +133,26 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// Joins the group anew if the size of a batch must change. If a running fetch brings a record, it returns that instead.
-    async fn adapt_batch(&mut self) -> Result<Option<ShareRecord>> {
-        let printed = self.output.count();
-        let Some(batch) = self.batch.change(printed, wanted(self.flags, printed), self.last_printed) else {
-            return Ok(None);
-        };
-        let fetched = tokio::select! {
-            record = self.consumer.recv_remaining() => record?,
-            () = self.interrupt.arrived() => None,
-        };
-        if fetched.is_none() && !self.interrupt.has_arrived() {
-            let old = mem::replace(&mut self.consumer, join(self.kafka, self.group, self.flags, batch)?);
-            self.batch = batch;
-            self.last_printed = 0;
-            if let Err(error) = self.context.limit(old.close()).await? {
-                terminal::note(&format!("Some records may be repeated: {error}"));
-            }
+    /// Sets the limit for the next fetches. Before it falls, the running fetches should end, because they could exceed `--count`
+    /// together with new ones. If one of them brings a record, this returns the record instead.
+    async fn adapt_fetch_size(&mut self) -> Result<Option<ShareRecord>> {
+        let size = self.batch.fetch_size(self.output.count());
+        if size < self.fetch_size
+            && let Ok(fetched) = timeout(TICK, self.consumer.recv_remaining()).await
+            && let Some(record) = fetched?
+        {
+            return Ok(Some(record));
         }
-        Ok(fetched)
+        self.consumer.set_max_acquired_records(size)?;
+        self.fetch_size = size;
+        Ok(None)
     }
 
     /// Prints and accepts the first unwritten records. The output can block, so another thread renews the locks.
     fn print_batch(&mut self) -> Result {
-        let Self { consumer, unwritten, locked_at, may_renew, output, flags, .. } = self;
+        let Self { consumer, unwritten, locked_at, may_renew, output, .. } = self;
         let mut received = take_arrived(consumer, unwritten);
-        let count = unwritten.len().min(wanted(flags, output.count()).min(self.batch.size()) as usize);
+        let count = self.batch.write_size(output.count()).min(unwritten.len());
         let batch = Vec::from_iter(unwritten[..count].iter().map(|it| it.as_record().clone()));
         let mut renew_until = |printed: mpsc::Receiver<()>| {
             while printed.recv_timeout(RENEWAL_INTERVAL.saturating_sub(locked_at.elapsed()))
@@ -174,7 +177,6 @@ impl Worker<'_> {
             output.wait_until_read()
         })?;
         unwritten.drain(..count).for_each(ShareRecord::accept);
-        self.last_printed = count as u64;
         received
     }
 
@@ -210,8 +212,7 @@ impl Worker<'_> {
             }
             let has_partitions = !consumer.assignment().is_empty();
             assigned_at = has_partitions.then(|| assigned_at.unwrap_or_else(Instant::now));
-            let has_fetched =
-                assigned_at.is_some_and(|at| self.last_printed > 0 || at.elapsed() >= FIRST_FETCH);
+            let has_fetched = assigned_at.is_some_and(|at| output.has_read() || at.elapsed() >= FIRST_FETCH);
             if flags.idle.is_some_and(|limit| since.elapsed() >= limit)
                 && (has_fetched || since.elapsed() > context.timeout())
             {
@@ -224,21 +225,6 @@ impl Worker<'_> {
             output.show_waiting(if has_partitions { "records" } else { "the group" });
         }
     }
-}
-
-fn join(kafka: &Kafka, group: &str, flags: &Flags, batch: ShareBatch) -> Result<ShareConsumer> {
-    let records = batch.size().min(wanted(flags, 0)).max(1) as usize;
-    let mut builder = kafka.consumer().group_id(group).max_acquired_records(records);
-    if flags.count.is_some() && matches!(batch, ShareBatch::File(_)) {
-        // Otherwise each broker could send that many.
-        builder = builder.max_unfinished_records(records);
-    }
-    Ok(builder.subscribe_shared(&flags.topics)?)
-}
-
-/// How many more records the command may print.
-fn wanted(flags: &Flags, printed: u64) -> u64 {
-    flags.count.map_or(u64::MAX, |count| count - printed)
 }
 
 /// Takes the records that the consumer has acquired already.
