@@ -35,7 +35,7 @@ use super::{
 use crate::{groups::share_rows, settings::QueueSettings};
 
 /// About the memory of a queue with its first runs and without its names, and how much the memory for further runs grows at a time.
-const QUEUE_BYTES: usize = 864 + FIRST_RUNS_BYTES;
+const QUEUE_BYTES: usize = 960 + FIRST_RUNS_BYTES;
 const FIRST_RUNS_BYTES: usize = 192;
 const GROWTH_BYTES: usize = 512;
 /// How long a queue must be unchanged before it rests, unless others lack memory.
