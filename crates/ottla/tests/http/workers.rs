@@ -9,12 +9,13 @@ use std::{
 };
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use ottla_records::crc::crc32c;
+use ottla_records::{Compression, crc::crc32c};
 use ottla_testing_internal::{Process, Signal, TestBroker, eventually};
 use serde_json::{Value, json};
 
 use super::{
     admin::{allow, secured},
+    api::records::append_values,
     queues::{ACCEPT, Member, client, post, records},
     web::Web,
 };
@@ -82,6 +83,22 @@ impl Waiting {
         let body = serde_json::from_reader((&mut self.0).take(length.parse().unwrap())).unwrap();
         (head[0].split(' ').nth(1).unwrap().parse().unwrap(), body)
     }
+}
+
+#[test]
+fn a_large_compressed_batch_gives_each_job_once() {
+    let web = &Web::start(&[]);
+    client(web, "queue create t");
+    let values = Vec::from_iter((0..200).map(|it| format!("job {it}")));
+    let values = Vec::from_iter(values.iter().map(String::as_str));
+    append_values(web, Compression::Zstd, &values);
+    let receive = |body| post(web, "/api/v1/queues/t/receive", body)["jobs"].take();
+    for expected in values.chunks(7) {
+        let jobs = receive(json!({"max_jobs": 7}));
+        let jobs = Vec::from_iter(jobs.as_array().unwrap().iter().map(brief));
+        assert_eq!(jobs, Vec::from_iter(expected.iter().map(|it| (*it, 1))));
+    }
+    assert_eq!(receive(json!({"wait_ms": 0})), json!([]));
 }
 
 #[test]

@@ -66,6 +66,7 @@ mod refused_records;
 mod replicas;
 mod schedules;
 mod schema_validation;
+mod share_excerpts;
 mod share_failures;
 mod share_fetching;
 mod share_groups;
