@@ -28,12 +28,13 @@ pub const MACHINES: [Rented; 3] = [
     },
 ];
 
-const CLOUD: Rented = Rented {
+/// The machine for which the tail of the latency has requirements.
+pub const CLOUD: Rented = Rented {
     name: "cloud",
     memory_mib: 1024,
     cpu_percent: None,
     disk: Rates { mb_per_s: 125, operations_per_s: Some(3000) },
-    rows: "sustained-wide,light-wide,medium-wide,light-sorting,light-neighbour",
+    rows: "sustained-wide,light-wide,medium-wide,steady-wide,light-sorting,light-neighbour",
     cold_bytes: 1_000_000_000,
 };
 
@@ -73,6 +74,15 @@ impl fmt::Display for Rates {
     }
 }
 
+/// What the processes of a cgroup have asked of a disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DiskUse {
+    pub bytes_read: u64,
+    pub bytes_written: u64,
+    pub reads: u64,
+    pub writes: u64,
+}
+
 /// A version of cgroups.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
@@ -87,8 +97,13 @@ pub struct Cgroups {
     pub version: Version,
     /// The benchmark's original cgroup in the hierarchy that controls I/O.
     parent: PathBuf,
-    /// One cgroup for each hierarchy. The first controls I/O.
+    /// Whether the benchmark has left `parent`.
+    has_moved: bool,
+    /// One cgroup for each hierarchy.
     limited: Vec<PathBuf>,
+    /// Those of them that control I/O and memory.
+    io: Option<PathBuf>,
+    memory: Option<PathBuf>,
     /// The controllers of version 2 that the benchmark has enabled for the children of `parent`.
     enabled: Vec<&'static str>,
 }
@@ -96,25 +111,19 @@ pub struct Cgroups {
 impl Cgroups {
     /// Limits the writes of this process and of its future children to the disk of `device`.
     pub fn limit_writes(device: &Device, rates: Rates) -> Result<Cgroups> {
-        let cgroups = Cgroups::create()?;
+        let mut cgroups = Cgroups::with_io()?;
         cgroups.throttle("write", device, Some(rates))?;
-        join(&cgroups.limited[0])?;
+        join(cgroups.io()?)?;
+        cgroups.has_moved = true;
         Ok(cgroups)
     }
 
     /// Creates a machine for the processes that enter through [`Cgroups::member_lists`].
     pub fn imitate(device: &Device, machine: Rented) -> Result<Cgroups> {
-        let mut cgroups = Cgroups::create()?;
+        let mut cgroups = Cgroups::with_io()?;
         cgroups.limit_disk(device, Some(machine.disk))?;
-        let (memory_max, swap, cpu_max) = match cgroups.version {
-            Version::V1 => ("memory.limit_in_bytes", "memory.swappiness", "cpu.cfs_quota_us"),
-            Version::V2 => ("memory.max", "memory.swap.max", "cpu.max"),
-        };
-        let memory = cgroups.add("memory")?;
-        set(&memory, memory_max, machine.memory_mib << 20)?;
-        if memory.join(swap).exists() {
-            set(&memory, swap, 0)?;
-        }
+        cgroups.limit_memory(machine.memory_mib << 20)?;
+        let cpu_max = cgroups.by_version("cpu.cfs_quota_us", "cpu.max");
         if let Some(percent) = machine.cpu_percent {
             // Microseconds in each period of 100 ms.
             set(&cgroups.add("cpu")?, cpu_max, percent * 1000)?;
@@ -135,18 +144,87 @@ impl Cgroups {
         self.limited.iter().map(open).collect()
     }
 
-    fn create() -> Result<Cgroups> {
-        let (version, parent, io) = match own_cgroup("blkio") {
-            Ok(parent) => (Version::V1, parent, "blkio"),
-            Err(_) => (Version::V2, own_cgroup("")?, "io"),
+    /// Limits the memory, including the page cache, of the processes that enter through [`Cgroups::member_lists`].
+    pub fn limit_memory(&mut self, bytes: u64) -> Result<()> {
+        let memory = self.add("memory")?;
+        set(&memory, self.memory_max(), bytes)?;
+        let swap = self.by_version("memory.swappiness", "memory.swap.max");
+        if memory.join(swap).exists() {
+            set(&memory, swap, 0)?;
+        }
+        self.memory = Some(memory);
+        Ok(())
+    }
+
+    /// That limit in bytes.
+    pub fn memory_limit(&self) -> Result<u64> {
+        self.memory_bytes(self.memory_max())
+    }
+
+    /// The bytes below that limit that neither a process nor the page cache uses.
+    pub fn free_memory(&self) -> Result<u64> {
+        let used = self.memory_bytes(self.by_version("memory.usage_in_bytes", "memory.current"))?;
+        Ok(self.memory_limit()?.saturating_sub(used))
+    }
+
+    /// The counters for the disk of `device`. `None` if the disk has no limits.
+    pub fn disk_use(&self, device: &Device) -> Result<Option<DiskUse>> {
+        let Some(io) = &self.io else { return Ok(None) };
+        let disk = device.disk_number().doing("find the disk")?;
+        let bytes = get(io, self.by_version("blkio.throttle.io_service_bytes", "io.stat"))?;
+        let operations = get(io, self.by_version("blkio.throttle.io_serviced", "io.stat"))?;
+        Ok(Some(DiskUse {
+            bytes_read: counter(&bytes, &disk, self.by_version("Read", "rbytes")),
+            bytes_written: counter(&bytes, &disk, self.by_version("Write", "wbytes")),
+            reads: counter(&operations, &disk, self.by_version("Read", "rios")),
+            writes: counter(&operations, &disk, self.by_version("Write", "wios")),
+        }))
+    }
+
+    /// Cgroups without any limit yet.
+    pub fn create() -> Result<Cgroups> {
+        let (version, parent) = match own_cgroup("blkio") {
+            Ok(parent) => (Version::V1, parent),
+            Err(_) => (Version::V2, own_cgroup("")?),
         };
-        let mut cgroups = Cgroups { version, parent, limited: Vec::new(), enabled: Vec::new() };
+        let mut cgroups = Cgroups {
+            version,
+            parent,
+            has_moved: false,
+            limited: Vec::new(),
+            io: None,
+            memory: None,
+            enabled: Vec::new(),
+        };
         if let Some(dir) = cgroups.unlimited() {
             fs::create_dir(&dir).doing(format_args!("create {}", dir.display()))?;
             join(&dir)?;
+            cgroups.has_moved = true;
         }
-        cgroups.add(io)?;
         Ok(cgroups)
+    }
+
+    fn with_io() -> Result<Cgroups> {
+        let mut cgroups = Cgroups::create()?;
+        cgroups.io = Some(cgroups.add(cgroups.by_version("blkio", "io"))?);
+        Ok(cgroups)
+    }
+
+    /// Chooses the name that this version of cgroups uses.
+    fn by_version(&self, v1: &'static str, v2: &'static str) -> &'static str {
+        if self.version == Version::V1 { v1 } else { v2 }
+    }
+
+    fn io(&self) -> Result<&Path> {
+        Ok(self.io.as_deref().ok_or("no cgroup controls I/O")?)
+    }
+
+    fn memory_max(&self) -> &'static str {
+        self.by_version("memory.limit_in_bytes", "memory.max")
+    }
+
+    fn memory_bytes(&self, file: &str) -> Result<u64> {
+        get(self.memory.as_deref().ok_or("no cgroup controls memory")?, file)?.trim().parse().doing(file)
     }
 
     /// The benchmark's own cgroup in version 2, which enables controllers only if the parent has no processes.
@@ -182,7 +260,7 @@ impl Cgroups {
                     ("io.max".to_owned(), format!("{}{unit}={limit}", &direction[..1]))
                 }
             };
-            set(&self.limited[0], &file, format!("{disk} {value}"))?;
+            set(self.io()?, &file, format!("{disk} {value}"))?;
         }
         Ok(())
     }
@@ -191,10 +269,12 @@ impl Cgroups {
         for controller in &self.enabled {
             set(&self.parent, "cgroup.subtree_control", format!("-{controller}"))?;
         }
-        join(&self.parent)?;
+        if self.has_moved {
+            join(&self.parent)?;
+        }
         self.limited
             .iter()
-            .chain(&self.unlimited())
+            .chain(&self.unlimited().filter(|dir| dir.exists()))
             .try_for_each(|dir| fs::remove_dir(dir).doing(dir.display()))
     }
 }
@@ -209,6 +289,19 @@ impl Drop for Cgroups {
 
 fn join(cgroup: &Path) -> Result<()> {
     set(cgroup, "cgroup.procs", process::id())
+}
+
+fn get(cgroup: &Path, file: &str) -> Result<String> {
+    let path = cgroup.join(file);
+    fs::read_to_string(&path).doing(path.display())
+}
+
+/// A counter of a disk. Version 1 has lines like `8:0 Read 5`, and version 2 like `8:0 rbytes=5 wbytes=7`.
+/// A disk has no line before its first use.
+fn counter(text: &str, disk: &str, name: &str) -> u64 {
+    let lines = text.lines().filter_map(|line| line.strip_prefix(disk)?.strip_prefix(' '));
+    let mut words = lines.flat_map(|line| line.split([' ', '='])).skip_while(|word| *word != name);
+    words.nth(1).and_then(|number| number.parse().ok()).unwrap_or(0)
 }
 
 /// Writes to a control file, which must exist.
@@ -233,6 +326,14 @@ fn find(memberships: &str, controller: &str) -> Option<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_counters_of_one_disk_are_found_in_both_versions() {
+        let v1 = "8:16 Write 9\n8:1 Read 5\n8:1 Write 7\nTotal 21\n";
+        let v2 = "8:16 rbytes=1 wbytes=9\n8:1 rbytes=5 wbytes=7\n";
+        assert_eq!([counter(v1, "8:1", "Write"), counter(v2, "8:1", "wbytes")], [7, 7]);
+        assert_eq!(counter(v1, "8:2", "Write"), 0);
+    }
 
     #[test]
     fn the_hierarchy_of_a_controller_is_found() {

@@ -7,6 +7,7 @@
 //! Invariants: only one broker runs at a time. However the benchmark ends, it leaves no broker and no data
 //! behind.
 
+mod cache;
 mod calls;
 mod cgroup;
 mod client;
@@ -42,6 +43,7 @@ use ottla_bench_harness::{
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use crate::{
+    cache::Filler,
     cgroup::Cgroups,
     client::Client,
     journal::{Binary, Journal},
@@ -59,6 +61,10 @@ fn main() -> ExitCode {
         let Err(error) = floor::run(mode, addr, Path::new(dir));
         eprintln!("{error}");
         return ExitCode::FAILURE;
+    }
+    if args == [cache::FLAG] {
+        let read = cache::read_filler().inspect_err(|error| eprintln!("{error}"));
+        return if read.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE };
     }
     let home = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     let options = match options::parse(args, &home) {
@@ -102,7 +108,11 @@ fn run(options: Options) -> Result<bool> {
     let scratch = Scratch::create(&options.dir)?;
     let options = Options { dir: scratch.dir.clone(), ..options };
     let device = Device::of(&options.dir).doing("find the disk")?;
-    let cgroups = limit(&options, device.as_ref()).doing("set the limits (see METHOD.md)")?;
+    let mut cgroups = limit(&options, device.as_ref()).doing("set the limits (see METHOD.md)")?;
+    let filler = fill_cache(&options, &mut cgroups)
+        .inspect_err(|why| eprintln!("no full page cache (see METHOD.md): {why}"))
+        .ok();
+    let options = Options { cold_memory: filler.is_none(), ..options };
     let limits = disk::limits(&options.dir, Duration::from_secs(1)).doing("measure the disk")?;
     let mut machine = Machine::describe(&options.dir, &limits).doing("describe the machine")?;
     if let Some(version) = options.resume.then(kafka::java_version).flatten() {
@@ -114,11 +124,16 @@ fn run(options: Options) -> Result<bool> {
     if let Some((cgroups, rented)) = cgroups.as_ref().zip(options.machine) {
         machine.lines.push(("limits of the broker", format!("{rented}, by cgroup {:?}", cgroups.version)));
     }
+    if let Some(cgroups) = cgroups.as_ref().filter(|_| filler.is_some() && options.machine.is_none()) {
+        let mib = cgroups.memory_limit()? >> 20;
+        machine.lines.push(("memory of the broker", format!("{mib} MiB, by cgroup {:?}", cgroups.version)));
+    }
     machine.lines.extend(binary.as_ref().map(|binary| ("Ottla", binary.describe())));
     for (what, value) in &machine.lines {
         eprintln!("{what}: {value}");
     }
     let mut results = Results::new(rows::mib(options.memory_bytes()));
+    results.machine = options.machine;
     let mut journal = Journal::open(&options, &machine, binary, &mut results)?;
     // Kept runs do not depend on the baseline, so the journal must not see this line.
     if let Some(baseline) = &installed.baseline {
@@ -135,12 +150,14 @@ fn run(options: Options) -> Result<bool> {
         floor: None,
         sleeper: Sleeper::start(),
         leftovers,
+        filler,
         cgroups,
     };
     runner::measure(&mut context, &chosen, &mut journal, &mut results)?;
 
     let options = &context.options;
     print!("{}", report::tables(&results, &chosen, options.threads));
+    println!("{}\n", options.memory_state());
     print!("{}", results.failures());
     eprintln!("raw figures: {}", options.json.display());
     if options.write_results {
@@ -157,6 +174,27 @@ fn limit(options: &Options, device: Option<&Device>) -> Result<Option<Cgroups>> 
         (None, Some(rates)) => Cgroups::limit_writes(device?, rates).map(Some),
         (None, None) => Ok(None),
     }
+}
+
+/// Gives the brokers a limited memory whose page cache is full. An error says why the memory stays cold.
+fn fill_cache(options: &Options, cgroups: &mut Option<Cgroups>) -> Result<Filler> {
+    if options.cold_memory {
+        return Err("--cold-memory is set".into());
+    }
+    if !options.running.is_empty() {
+        return Err("the benchmark cannot fill that of a --broker, and treats all brokers alike".into());
+    }
+    if let Some(cgroups) = cgroups {
+        if options.machine.is_none() {
+            cgroups.limit_memory(cache::memory_bytes()?)?;
+        }
+        return Filler::create(&options.dir, cgroups);
+    }
+    let mut created = Cgroups::create()?;
+    created.limit_memory(cache::memory_bytes()?)?;
+    let filler = Filler::create(&options.dir, &created)?;
+    *cgroups = Some(created);
+    Ok(filler)
 }
 
 /// Fails if a broker of the user does not run, and says which rows cannot measure it.

@@ -9,7 +9,7 @@ use ottla_bench_harness::broker::Kind;
 
 use crate::{
     cgroup::{MACHINES, Rates, Rented},
-    rows,
+    report, rows,
 };
 
 /// The output of `--help`.
@@ -34,6 +34,11 @@ ottla-bench: compares Ottla with Apache Kafka, and with the floor: a server that
   --skip-sorting      do not measure how long Ottla sorts after a sustained row and after the row followed
   --fresh             start a new Apache Kafka for every row
   --quick             the rows of the write path in 3 short passes without Kafka: about 20 minutes
+  --brief             only the rows and cases of the summary, with bursts of 5 s, and Kafka with flush in one pass;
+                      with --write-results, the new page has only the rows that were measured with this binary
+  --cold-memory       do not fill the brokers' page cache before each round (filling it needs root)
+  --rate N            the MB/s of the row followed-wide (default 49)
+  --flood-gb N        this many GB before the load of the row delivered-flooded (default 35)
   --full              20 GB in the rows start and restart-unsorted, and 8 GB of cold data (default 2 GB each)
   --kill-gb N         this many GB in the rows start and restart-unsorted
   --cold-gb N         this many GB of cold data, in the rows cold-…, catch-up, during-… and those of --machine
@@ -51,6 +56,9 @@ ottla-bench: compares Ottla with Apache Kafka, and with the floor: a server that
   --verify            check the CRC of all fetched data (costs CPU time of the generator)
   --strace            an additional round under strace in each produce row; its counts are in the raw figures
 ";
+
+/// The default of `--flood-gb`.
+const FLOOD_BYTES: u64 = 35_000_000_000;
 
 /// The options of a run.
 #[derive(Debug, Clone, PartialEq)]
@@ -75,6 +83,14 @@ pub struct Options {
     pub skip_sorting: bool,
     /// Whether every row gets a new Apache Kafka.
     pub fresh: bool,
+    /// Whether the rows of the summary measure only the cases that it shows, and Kafka with flush runs once.
+    pub brief: bool,
+    /// Whether the page cache of the brokers is left as it is.
+    pub cold_memory: bool,
+    /// The load of `followed-wide`. `None` is that of `steady-wide`.
+    pub rate_mb_per_s: Option<u32>,
+    /// The size of the flood in bytes.
+    pub flood_bytes: u64,
     /// The number of rounds per row. Only the last one counts.
     pub rounds: u32,
     /// How often to repeat everything.
@@ -158,6 +174,10 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
         long_seconds: 60.0,
         skip_sorting: false,
         fresh: false,
+        brief: false,
+        cold_memory: false,
+        rate_mb_per_s: None,
+        flood_bytes: FLOOD_BYTES,
         rounds: 2,
         passes: 1,
         kill_bytes: 2_000_000_000,
@@ -181,7 +201,7 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
         strace: false,
     };
     let args = Vec::from_iter(args);
-    // `--quick` and `--machine` change defaults first, so their position does not matter.
+    // `--quick`, `--brief` and `--machine` change defaults first, so their position does not matter.
     let quick = args.iter().any(|arg| arg == "--quick");
     if quick {
         options.rows = row_names(&rows::QUICK.map(|(name, _)| name).join(","))?;
@@ -192,6 +212,11 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
         options.hot_bytes = 256 << 20;
         options.cold_bytes = 1_000_000_000;
         options.kill_bytes = 300_000_000;
+    }
+    if args.iter().any(|arg| arg == "--brief") {
+        options.brief = true;
+        options.rows = report::main_rows().iter().map(|row| row.name).collect();
+        options.burst_seconds = 5.0;
     }
     let mut only = None;
     let mut passes = None;
@@ -216,7 +241,10 @@ pub fn parse(args: impl IntoIterator<Item = String>, home: &std::path::Path) -> 
             "--fresh" => options.fresh = true,
             "--rounds" => options.rounds = number(&arg, &value()?, |n| (1..=100).contains(&n))?,
             "--passes" => passes = Some(number(&arg, &value()?, |n| (1..=100).contains(&n))?),
-            "--quick" => {}
+            "--quick" | "--brief" => {}
+            "--cold-memory" => options.cold_memory = true,
+            "--rate" => options.rate_mb_per_s = Some(number(&arg, &value()?, |n| (1..=2000).contains(&n))?),
+            "--flood-gb" => options.flood_bytes = gigabytes(&arg, &value()?)?,
             "--machine" => drop(value()?),
             "--baseline" => options.baseline = Some(value()?.into()),
             "--full" => (options.kill_bytes, options.cold_bytes) = (20_000_000_000, 8_000_000_000),
@@ -281,12 +309,19 @@ impl Options {
         for (is_set, flag) in [
             (self.skip_sorting, "skip-sorting"),
             (self.fresh, "fresh"),
+            (self.brief, "brief"),
             (self.verify, "verify"),
             (self.strace, "strace"),
         ] {
             if is_set {
                 text += &format!("; `--{flag}`");
             }
+        }
+        if let Some(rate) = self.rate_mb_per_s {
+            text += &format!("; `--rate {rate}`");
+        }
+        if self.flood_bytes != FLOOD_BYTES {
+            text += &format!("; a flood of {} GB", self.flood_bytes as f64 / 1e9);
         }
         if let Some(limit) = self.disk_limit {
             text += &format!("; the disk limited to {limit}");
@@ -296,7 +331,16 @@ impl Options {
                 text += &format!("; {name} with `{setting}`");
             }
         }
-        text + "."
+        format!("{text}. {}", self.memory_state())
+    }
+
+    /// A sentence that says whether the page cache was full.
+    pub fn memory_state(&self) -> &'static str {
+        if self.cold_memory {
+            "These figures are with cold memory, which can slow down a broker that writes through the page cache."
+        } else {
+            "Every broker had a full page cache."
+        }
     }
 
     /// Ottla's memory budget in bytes.
@@ -444,6 +488,19 @@ mod tests {
         let own = check("--rows steady --seconds 7 --only ottla --baseline old --quick").unwrap();
         assert_eq!((own.rows, own.fixed_seconds), (vec!["steady"], 7.0));
         assert_eq!(own.kinds, [Kind::Ottla, Kind::Baseline]);
+    }
+
+    #[test]
+    fn brief_changes_only_defaults() {
+        assert!(check("--brief").unwrap().rows.contains(&"delivered"));
+        let own = check("--rows steady --seconds 7 --brief").unwrap();
+        assert_eq!((own.rows, own.burst_seconds), (vec!["steady"], 7.0));
+    }
+
+    #[test]
+    fn the_summary_says_whether_the_memory_was_cold() {
+        assert!(check("").unwrap().summary().contains("a full page cache"));
+        assert!(check("--cold-memory").unwrap().summary().contains("cold memory"));
     }
 
     #[test]

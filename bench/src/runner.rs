@@ -14,6 +14,7 @@ use ottla_bench_harness::{
 
 use crate::{
     journal::Journal,
+    options::Options,
     report::Results,
     rows::{self, Context, Figures, Row, Trait},
 };
@@ -39,7 +40,7 @@ pub fn measure(
     journal: &mut Journal,
     results: &mut Results,
 ) -> Result<()> {
-    let mut steps = plan(chosen, &context.options.kinds, context.options.passes);
+    let mut steps = due(chosen, &context.options.kinds, &context.options);
     steps.retain(|step| !results.has(step));
     let mut number = 0;
     let started = Instant::now();
@@ -78,6 +79,13 @@ pub fn measure(
     Ok(())
 }
 
+/// The steps of [`plan`] that these options ask for.
+pub fn due(chosen: &[&'static Row], kinds: &[Kind], options: &Options) -> Vec<Step> {
+    let mut steps = plan(chosen, kinds, options.passes);
+    steps.retain(|step| !(options.brief && step.kind == Kind::KafkaFlush && step.pass > 0));
+    steps
+}
+
 /// All steps, in the order in which they run.
 pub fn plan(chosen: &[&'static Row], kinds: &[Kind], passes: u32) -> Vec<Step> {
     let mut rows = chosen.to_vec();
@@ -101,12 +109,8 @@ pub fn plan(chosen: &[&'static Row], kinds: &[Kind], passes: u32) -> Vec<Step> {
 
 /// The disk's rate of durable appends in bytes per second.
 fn append_rate(context: &Context, kind: Kind) -> Result<f64> {
-    context.settle()?;
     // A cgroup grants bytes in slices of up to 100 ms, which would distort a short measurement.
-    let time = (context.long_round(kind) / 3).max(Duration::from_secs(1));
-    let rate = disk::append_rate(&context.options.dir, time, || context.check_interrupted().is_err());
-    context.check_interrupted()?;
-    let rate = rate.doing("measure the disk")?;
+    let rate = context.append_rate((context.long_round(kind) / 3).max(Duration::from_secs(1)))?;
     eprintln!("the disk appends {:.0} MB/s", rate / 1e6);
     Ok(rate)
 }

@@ -5,9 +5,7 @@
 
 use std::{
     fs::{self, File},
-    io::Write,
     net::SocketAddr,
-    os::unix::process::CommandExt,
     path::{Path, PathBuf},
     process::Command,
     time::{Duration, Instant},
@@ -17,7 +15,7 @@ use crate::{
     disk,
     failure::{Doing, Result},
     kafka::Kafka,
-    launcher::{Launched, free_port},
+    launcher::{Launched, enter_cgroups, free_port},
     ottla::Ottla,
     process::{self, Memory, Sampler},
     threads::Threads,
@@ -207,9 +205,7 @@ impl Prepared {
 
     /// Makes the process enter cgroups before each start. `member_lists` are their files `cgroup.procs`.
     pub fn in_cgroups(mut self, member_lists: Vec<File>) -> Prepared {
-        let enter = move || member_lists.iter().try_for_each(|mut list| list.write_all(b"0"));
-        // SAFETY: between fork and exec, the closure only writes to open files. It neither allocates nor locks.
-        unsafe { self.command.pre_exec(enter) };
+        enter_cgroups(&mut self.command, member_lists);
         self
     }
 
@@ -220,10 +216,10 @@ impl Prepared {
 
     /// Starts the process, without waiting until the broker responds.
     pub fn start(self) -> Result<Broker> {
-        let started = Instant::now();
         let Prepared { kind, dir, addr, tls, http, command } = self;
         let process = Launched::start(command, dir.join("log"))?;
         let pid = process.pid();
+        let started = process.started();
         let uses_tls = tls.is_some();
         let owned = Some(process);
         let prefix = String::new();
@@ -363,8 +359,8 @@ impl Broker {
 
     /// Starts the process again with the same data and port, after [`Broker::kill`] or [`Broker::terminate`].
     pub fn restart(&mut self) -> Result<()> {
-        self.started = Instant::now();
         self.owned()?.start_again()?;
+        self.started = self.owned()?.started();
         self.pid = self.owned()?.pid();
         self.sampler = Sampler::start(self.pid);
         Ok(())

@@ -2,7 +2,7 @@
 
 use std::{
     fs::File,
-    io,
+    io::{self, PipeReader, Read, Write},
     net::{Ipv4Addr, SocketAddr, TcpListener},
     os::unix::process::CommandExt,
     path::{Path, PathBuf},
@@ -20,20 +20,29 @@ pub struct Launched {
     command: Command,
     log: PathBuf,
     child: Child,
+    clock: StartClock,
 }
 
 impl Launched {
     /// Starts the process, without waiting until it responds.
     pub fn start(mut command: Command, log: PathBuf) -> Result<Self> {
+        let clock = StartClock::attach(&mut command).doing("create a pipe")?;
         let child = spawn(die_with_parent(&mut command), &log)
             .doing(format_args!("run {}", command.get_program().display()))?;
-        Ok(Self { command, log, child })
+        let mut launched = Self { command, log, child, clock };
+        launched.clock.read()?;
+        Ok(launched)
     }
 
     /// Starts the same command after the process has ended.
     pub fn start_again(&mut self) -> Result<()> {
         self.child = spawn(&mut self.command, &self.log).doing("restart the broker")?;
-        Ok(())
+        self.clock.read()
+    }
+
+    /// When the process began to load its program.
+    pub fn started(&self) -> Instant {
+        self.clock.started
     }
 
     /// Sets or removes an environment variable for the next start.
@@ -82,6 +91,34 @@ impl Drop for Launched {
     }
 }
 
+/// Lets a new process report the time just before its exec. Entering a cgroup comes earlier, and can take as
+/// long as Ottla's whole start.
+struct StartClock {
+    origin: Instant,
+    /// Each start writes its nanoseconds since `origin`.
+    reports: PipeReader,
+    started: Instant,
+}
+
+impl StartClock {
+    fn attach(command: &mut Command) -> io::Result<StartClock> {
+        let (reports, mut writer) = io::pipe()?;
+        let origin = Instant::now();
+        let report = move || writer.write_all(&(origin.elapsed().as_nanos() as u64).to_ne_bytes());
+        // SAFETY: between fork and exec, the closure only reads the clock and writes to a pipe. It neither
+        // allocates nor locks.
+        unsafe { command.pre_exec(report) };
+        Ok(StartClock { origin, reports, started: origin })
+    }
+
+    fn read(&mut self) -> Result<()> {
+        let mut nanoseconds = [0; 8];
+        self.reports.read_exact(&mut nanoseconds).doing("read the time of the start")?;
+        self.started = self.origin + Duration::from_nanos(u64::from_ne_bytes(nanoseconds));
+        Ok(())
+    }
+}
+
 /// The command that runs Ottla with its data in `dir`/data.
 pub fn ottla_command(binary: &Path, dir: &Path, address: &str) -> Command {
     let mut command = Command::new(binary);
@@ -97,6 +134,13 @@ pub fn die_with_parent(command: &mut Command) -> &mut Command {
     // SAFETY: between fork and exec, the closure only makes one prctl system call. It neither allocates nor
     // locks.
     unsafe { command.pre_exec(request) }
+}
+
+/// Makes the process enter cgroups before each start. `member_lists` are their files `cgroup.procs`.
+pub fn enter_cgroups(command: &mut Command, member_lists: Vec<File>) {
+    let enter = move || member_lists.iter().try_for_each(|mut list| list.write_all(b"0"));
+    // SAFETY: between fork and exec, the closure only writes to open files. It neither allocates nor locks.
+    unsafe { command.pre_exec(enter) };
 }
 
 /// Runs a tool, and fails unless it succeeds. Its output goes to the standard error.

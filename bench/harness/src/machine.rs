@@ -46,6 +46,12 @@ impl Machine {
     }
 }
 
+/// The size of the machine's memory.
+pub fn memory_bytes() -> io::Result<u64> {
+    let gib = total_memory(&fs::read_to_string("/proc/meminfo")?);
+    Ok((gib.ok_or_else(|| io::Error::other("/proc/meminfo has no MemTotal"))? * f64::from(1 << 30)) as u64)
+}
+
 fn value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| {
         let (key, value) = line.split_once(':')?;

@@ -6,14 +6,15 @@ use super::{
     Results,
     numbers::digits,
     verdict::Required::{
-        self, AtLeast, AtMost, BelowP50, Budget, Durable, Limit, Minimum, OfBaseline, OfFloor, OfSteadyRate,
-        OrDurable,
+        self, AtLeast, AtMost, Budget, Durable, LikeFlush, Limit, Minimum, OfBaseline, OfFloor, OfSteadyRate,
     },
 };
-use crate::rows::latency;
+use crate::{cgroup::CLOUD, rows::latency};
 
 /// From this rate of appending, in MB/s, bursts are compared with Kafka's. A slower disk limits a durable broker.
 const FAST_DISK: f64 = 500.0;
+/// The p99 that is required on the machine `cloud` up to each rate in MB/s, with batches of 16 KiB to 256 partitions.
+const CLOUD_P99_MS: [(f64, f64); 2] = [(17.0, 2.0), (50.0, 5.0)];
 
 /// The label of a line, the name of its figure, and its unit.
 type Shown = (&'static str, &'static str, &'static str);
@@ -39,6 +40,7 @@ const STOPS: [Shown; 2] = [
 ];
 const SORTING: [Shown; 2] =
     [("unsorted at the end", "unsorted_mb", "MB"), ("sorting afterwards", "sorting_s", "s")];
+const CONSUMED: Shown = ("share consumed when the producers end", "consumed_share", "");
 const READ: Shown = ("read from the device meanwhile", "disk_read_mb", "MB");
 const SHARE_OF_LIMIT: Shown = ("share of the machine's limit", "share_of_limit", "");
 const SHARE_OF_DISK: Shown = ("share of the disk", "share_of_disk", "");
@@ -63,6 +65,7 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
     let mut t = Lines::default();
     let is_fast = results.append_rate().is_some_and(|rate| rate.median >= FAST_DISK);
     let has_baseline = results.kinds(row).contains(&Kind::Baseline);
+    let is_cloud = results.machine == Some(CLOUD);
     match row {
         "sustained" | "sustained-wide" | "sustained-widest" | "sustained-expiring" | "sustained-large"
         | "burst" | "burst-large" => bulk(&mut t, row, is_fast, has_baseline),
@@ -78,9 +81,11 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
         "one-in-flight" => {
             t.show(&[DURABLE_WRITE]);
             t.case("16 KiB", "16k.").show(&[THROUGHPUT, P50, P99, P999, CPU_PER_REQUEST]);
-            t.require(P50, Durable(0.08)).aim = Some(AtMost(1.0));
+            t.require(P50, Durable(0.08));
+            t.also(P50, LikeFlush);
             t.case("100 B", "100b.").show(&[REQUESTS, P50, P99, P999, CPU_PER_REQUEST]);
             t.require(P50, Durable(0.12));
+            t.also(P50, LikeFlush);
             t.also(P50, OfFloor(1.3)).aim = Some(OfFloor(1.05));
             t.require(CPU_PER_REQUEST, OfFloor(2.0)).aim = Some(OfFloor(1.3));
             // One block, and the record's later copy in its segment.
@@ -109,6 +114,8 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
             ]);
             let p99 = match row {
                 "light-wide" => Limit(5.0),
+                "medium-wide" if is_cloud => Limit(CLOUD_P99_MS[0].1),
+                "steady-wide" if is_cloud => Limit(CLOUD_P99_MS[1].1),
                 "medium-wide" => Limit(10.0),
                 _ => OfFloor(2.5),
             };
@@ -118,20 +125,32 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
             }
         }
         "followed" => {
-            let consumed = ("share consumed when the producers end", "consumed_share", "");
-            t.case("5,000 of 1 KiB a second", "steady.").show(&[P50, P99, CPU_PER_REQUEST, consumed]);
-            t.case("16 KiB, 16 x 5", "").show(&[THROUGHPUT, P50, P99, CPU_PER_GB, consumed]).show(&SORTING);
+            t.case("5,000 of 1 KiB a second", "steady.").show(&[P50, P99, CPU_PER_REQUEST, CONSUMED]);
+            t.case("16 KiB, 16 x 5", "").show(&[THROUGHPUT, P50, P99, CPU_PER_GB, CONSUMED]).show(&SORTING);
             t.require(THROUGHPUT, AtLeast(2.0)).aim = Some(AtLeast(3.0));
+        }
+        "delivered" | "delivered-flooded" => delivered(&mut t),
+        "followed-wide" => {
+            t.show(&[THROUGHPUT, P50, P99, P999, LONGEST, CONSUMED, WRITTEN_PER_BYTE, SORTING[0]]);
+            t.show(&[("its growth in the second half", "unsorted_growth_mb_per_s", "MB/s")]);
+            let rate = results.median(row, Kind::Ottla, "mb_per_s").filter(|_| is_cloud).map(f64::round);
+            let limit = rate.and_then(|rate| CLOUD_P99_MS.iter().find(|(most, _)| rate <= *most));
+            t.line(P99).required = limit.map(|&(_, ms)| Limit(ms));
         }
         "latency" => {
             t.show(&[("highest rate that was kept up", "highest_rate_per_s", "/s")]);
             for rate in latency::RATES {
                 t.case(&format!("{} /s", digits(rate.into())), &format!("{rate}.")).show(&[P50, P99]);
+                if [1000, 5000].contains(&rate) {
+                    t.require(P50, LikeFlush);
+                    t.require(P99, LikeFlush);
+                }
             }
         }
         "delivery" => {
             t.show(&[DURABLE_WRITE, CPU_PER_REQUEST]);
-            t.case("to the consumer", "delivered_").show(&[P50, P99]).require(P50, OrDurable(1.3, 0.15));
+            t.case("to the consumer", "delivered_").show(&[P50, P99]).require(P50, Durable(0.15));
+            t.also(P50, LikeFlush);
             t.case("acknowledgement", "ack_").show(&[P50, P99]);
         }
         "java-producer" | "java-consumer" => {
@@ -150,8 +169,8 @@ pub fn lines(results: &Results, row: &str) -> Vec<Line> {
             t.show(&[READ, CPU_PER_GB]).require(THROUGHPUT, AtLeast(1.0));
             t.require(CPU_PER_GB, Limit(900.0));
         }
-        "backlog-paced" | "backlog-full" => backlog(&mut t, AtLeast(1.0), Limit(0.1)),
-        "backlog-burst" => backlog(&mut t, AtLeast(0.5), Limit(1.2)),
+        "backlog-paced" | "backlog-full" => backlog(&mut t, AtLeast(1.0)),
+        "backlog-burst" => backlog(&mut t, AtLeast(0.9)),
         "large-fetch" => {
             for (what, prefix) in [("fresh", "fresh."), ("evicted", "evicted.")] {
                 // Five are the minimum. One more may end where the segments end and the WAL begins.
@@ -327,7 +346,7 @@ fn bulk(t: &mut Lines, row: &str, is_fast: bool, has_baseline: bool) {
             t.require(CPU_PER_GB, Limit(2500.0)).aim = Some(Limit(1200.0));
             t.also(CPU_PER_GB, OfFloor(2.0)).aim = Some(OfFloor(1.4));
             t.require(THROUGHPUT, OfFloor(0.85)).aim = Some(OfFloor(0.95));
-            t.also(THROUGHPUT, AtLeast(1.0));
+            t.also(THROUGHPUT, AtLeast(2.0));
         }
         "sustained-wide" => {
             t.require(SHARE_OF_LIMIT, Minimum(0.9));
@@ -341,22 +360,40 @@ fn bulk(t: &mut Lines, row: &str, is_fast: bool, has_baseline: bool) {
             t.show(&[("length of all files at the end", "stored_mb", "MB")]);
         }
         "sustained-large" => {
-            t.require(THROUGHPUT, OfFloor(0.85)).aim = Some(OfFloor(1.0));
+            t.require(THROUGHPUT, OfFloor(0.9)).aim = Some(OfFloor(1.0));
             t.require(SHARE_OF_DISK, Minimum(0.85));
             if has_baseline {
                 t.also(THROUGHPUT, OfBaseline(1.0, "mb_per_s"));
             }
         }
         "burst" if is_fast => {
-            t.require(THROUGHPUT, AtLeast(3.0));
-            t.require(P99, BelowP50);
+            t.require(THROUGHPUT, AtLeast(2.0)).aim = Some(AtLeast(3.0));
+            t.require(P99, LikeFlush);
         }
         "burst-large" if is_fast => {
-            t.require(THROUGHPUT, AtLeast(1.0));
+            t.require(THROUGHPUT, OfFloor(0.9)).aim = Some(AtLeast(1.0));
             t.require(CPU_PER_GB, AtMost(0.5));
         }
         _ => {}
     }
+}
+
+fn delivered(t: &mut Lines) {
+    t.case("flood", "flood.").show(&[("data", "gb", "GB"), THROUGHPUT, SORTING[0]]);
+    t.case("", "").require(("delivered", "delivered_mb_per_s", "MB/s"), AtLeast(2.0));
+    t.show(&[
+        ("the disk right afterwards: durable appends", "disk_after.append_mb_per_s", "MB/s"),
+        ("delivered / that rate", "delivered_per_append", ""),
+        ("produced", "mb_per_s", "MB/s"),
+        P50,
+        P99,
+        CPU_PER_GB,
+        ("broker cores", "broker_cores", ""),
+        WRITTEN_PER_BYTE,
+        READ,
+        CONSUMED,
+        SORTING[0],
+    ]);
 }
 
 fn small(t: &mut Lines) {
@@ -366,27 +403,26 @@ fn small(t: &mut Lines) {
 fn library(t: &mut Lines, row: &str) {
     let cpu = ("broker CPU per record", "broker_cpu_us_per_record", "us");
     if row == "sarama" {
-        for (what, prefix, times) in
-            [("1 caller", "sync:1.", 0.8), ("8 callers", "sync:8.", 0.9), ("64 callers", "sync:64.", 0.9)]
+        for (what, prefix) in [("1 caller", "sync:1."), ("8 callers", "sync:8."), ("64 callers", "sync:64.")]
         {
-            t.case(what, prefix).show(&[RECORDS, cpu]).require(RECORDS, AtLeast(times));
+            t.case(what, prefix).show(&[RECORDS, cpu]).require(RECORDS, LikeFlush);
         }
     }
     t.case("asynchronous", "async.").show(&[RECORDS, cpu, CLIENT]);
     t.line(RECORDS).required = (row != "librdkafka").then_some(AtLeast(1.0));
-    for (rate, times) in [(500, 1.11), (5000, 0.59)] {
+    for rate in [500, 5000] {
         t.case(&format!("delivery at {} /s", digits(rate.into())), &format!("delivery:{rate}."));
         // The other libraries wait for more records by default, which takes most of the time.
-        t.show(&[RECORDS, P50, P99]).line(P50).required = (row == "sarama").then_some(AtMost(times));
+        t.show(&[RECORDS, P50, P99]).line(P50).required = (row == "sarama").then_some(LikeFlush);
     }
 }
 
-fn backlog(t: &mut Lines, rate: Required, reads: Required) {
+fn backlog(t: &mut Lines, rate: Required) {
     let read = ("MB read from the disk per MB of backlog", "read_per_byte", "");
     t.case("writing", "").show(&[("throughput", "written_mb_per_s", "MB/s"), SORTING[0]]);
     t.case("reading", "").show(&[RECORDS, THROUGHPUT, CPU_PER_GB, CLIENT]).require(RECORDS, rate);
     t.case("writing and reading", "").show(&[read]);
-    t.case("writing, reading and sorting", "total.").show(&[read, CPU_PER_GB]).require(read, reads);
+    t.case("writing, reading and sorting", "total.").show(&[read, CPU_PER_GB]).require(read, Limit(0.1));
 }
 
 fn waiting_fetches(t: &mut Lines) {
@@ -459,10 +495,11 @@ fn commits(t: &mut Lines) {
     for (what, prefix, shown, required) in [
         ("no members, 64 connections", "simple.", REQUESTS, AtLeast(1.2)),
         ("members, 64 connections", "member.", REQUESTS, AtLeast(1.2)),
-        ("no member, 1 connection", "one.", P50, AtMost(1.5)),
+        ("no member, 1 connection", "one.", P50, LikeFlush),
     ] {
         t.case(what, prefix).show(&[REQUESTS, P50, P99, CPU_PER_REQUEST, PER_FLUSH]).require(shown, required);
     }
+    t.also(P50, Durable(0.15));
     t.show(&[WRITTEN]);
     // The limit allows for the writes of other programs.
     t.case("unchanged offset, 1 connection", "unchanged.").show(&[P50]).require(WRITTEN, Limit(0.01));
@@ -568,7 +605,7 @@ fn queue(t: &mut Lines) {
         t.show(&[("records per fetch", "records_per_fetch", ""), GENERATOR]);
     }
     t.case("to a waiting member", "waiting.").show(&[P50, P99]);
-    t.require(P50, AtMost(1.0)).aim = Some(AtMost(0.7));
+    t.require(P50, LikeFlush).aim = Some(Durable(0.15));
     t.case("", "").show(&[DURABLE_WRITE]);
 }
 

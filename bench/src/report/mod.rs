@@ -19,8 +19,9 @@ use ottla_bench_harness::broker::Kind;
 use time::OffsetDateTime;
 
 use self::numbers::Spread;
-pub use self::{page::write_page, table::tables};
+pub use self::{page::write_page, summary::main_rows, table::tables};
 use crate::{
+    cgroup::Rented,
     options::STARTED,
     rows::{Figures, Row},
     runner::Step,
@@ -34,12 +35,14 @@ pub struct Results {
     runs: Vec<(Step, Run)>,
     /// Ottla's memory budget.
     budget_mib: f64,
+    /// The limits of the brokers, on which some requirements depend.
+    pub machine: Option<Rented>,
 }
 
 impl Results {
     /// No runs yet.
     pub fn new(budget_mib: f64) -> Results {
-        Results { runs: Vec::new(), budget_mib }
+        Results { runs: Vec::new(), budget_mib, machine: None }
     }
 
     /// Adds a run.

@@ -26,10 +26,12 @@ pub fn add_rows(mut page: String, results: &Results, machine: &Machine, options:
         let has_kafka = kinds.iter().any(|kind| kind.is_kafka());
         let lines = machine.lines.iter().filter(|(what, _)| has_kafka || *what != "Apache Kafka");
         let setup = Vec::from_iter(lines.map(|(what, value)| format!("{what}: {value}"))).join("; ");
+        let rate = options.rate_mb_per_s.filter(|_| row.name == "followed-wide");
+        let name = rate.map_or(row.name.to_owned(), |rate| format!("{} with {rate} MB/s", row.name));
         let title = match (options.machine, options.disk_limit) {
-            (Some(machine), _) => format!("{} on the {} machine", row.name, machine.name),
-            (None, Some(rates)) => format!("{} at {rates}", row.name),
-            (None, None) => format!("{}{UNLIMITED}", row.name),
+            (Some(machine), _) => format!("{name} on the {} machine", machine.name),
+            (None, Some(rates)) => format!("{name} at {rates}"),
+            (None, None) => format!("{name}{UNLIMITED}"),
         };
         let body = format!(
             "{}. Measured {}.\n\n{}\n<details><summary>Binary, machine and options</summary>\n\n\
@@ -46,10 +48,13 @@ pub fn add_rows(mut page: String, results: &Results, machine: &Machine, options:
 }
 
 /// Adds those sections of the `old` page that a full run does not measure: the rows with a limited machine or disk.
-pub fn keep_limited(mut page: String, old: &str) -> String {
+/// They must have the `memory_state` of the new page, because other figures cannot be compared with it.
+pub fn keep_limited(mut page: String, old: &str, memory_state: &str) -> String {
     let separate = old.split_once(HEADING).map_or("", |(_, separate)| separate);
     for (title, body) in separate.split(SECTION).skip(1).filter_map(|section| section.split_once("\n\n")) {
-        if let Some((row, _)) = title.split_once(' ').filter(|_| !title.ends_with(UNLIMITED)) {
+        if let Some((row, _)) =
+            title.split_once(' ').filter(|_| !title.ends_with(UNLIMITED) && body.contains(memory_state))
+        {
             page = with_section(&page, row, title, body);
         }
     }
@@ -114,7 +119,8 @@ mod tests {
     fn a_full_run_keeps_only_the_rows_with_limits() {
         let limited = check(PAGE, "--rows steady --disk-limit 125", "first", &on_day(1.0));
         let both = check(&limited, "--rows steady", "second", &on_day(2.0));
-        assert_eq!(keep_limited(PAGE.to_owned(), &both), limited);
+        assert_eq!(keep_limited(PAGE.to_owned(), &both, "a full page cache"), limited);
+        assert_eq!(keep_limited(PAGE.to_owned(), &both, "cold memory"), PAGE);
     }
 
     #[test]

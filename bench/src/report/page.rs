@@ -20,22 +20,25 @@ use crate::{
 
 const SUMMARY: &str = "## Summary\n\n";
 
-/// Replaces the page in the output directory if all rows have their first pass. Otherwise, it adds to the page,
-/// and replaces the summary if its rows are complete.
+/// Replaces the page in the output directory if all rows have their first pass, or with `--brief` if the summary is
+/// complete. Otherwise, it adds to the page, and replaces the summary if its rows are complete.
 pub fn write_page(results: &Results, machine: &Machine, options: &Options) -> Result<()> {
     let path = options.output.join("RESULTS.md");
     let all = rows::of_full_run();
-    let is_complete = missing(results, &all).is_empty();
+    let steps = runner::due(&summary::main_rows(), &summary::COLUMNS, options);
+    let has_summary = !options.is_limited() && steps.iter().all(|step| results.has(step));
+    let is_complete = missing(results, &all).is_empty() || options.brief && has_summary;
     let text = match fs::read_to_string(&path) {
         Ok(page) if !is_complete => {
             let mut page = newer::add_rows(page, results, machine, options);
-            let steps = runner::plan(&summary::main_rows(), &summary::COLUMNS, options.passes);
-            if !options.is_limited() && !results.any_failed() && steps.iter().all(|step| results.has(step)) {
+            if has_summary && !results.any_failed() {
                 page = with_summary(&page, &summary_section(results, options)?);
             }
             page
         }
-        Ok(old) => newer::keep_limited(whole_page(results, &all, machine, options)?, &old),
+        Ok(old) => {
+            newer::keep_limited(whole_page(results, &all, machine, options)?, &old, options.memory_state())
+        }
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             return Err(error).doing(format_args!("read {}", path.display()));
         }
@@ -64,7 +67,7 @@ fn whole_page(
          {missing}\
          {SUMMARY}{summary}\n\
          ## Other losses\n\n\
-         Ottla loses in the main figure of these other rows. [Their tables](#rows) show whether they ran more than once.\n\n{losses}\n\
+         {losses}\n\
          ## Setup\n\n{setup}\n\
          ## Requirements\n\n{verdicts}\n\
          ## Ceilings\n\n\
@@ -82,7 +85,7 @@ fn whole_page(
         days = results.days(all),
         missing = missing(results, all),
         summary = summary_section(results, options)?,
-        losses = summary::table(results, &summary::losses(results)),
+        losses = losses_section(results),
         setup = setup(results, machine, options),
         verdicts = summary::verdicts(results),
         ceilings = threads::ceilings(results),
@@ -100,12 +103,35 @@ fn summary_section(results: &Results, options: &Options) -> Result<String> {
     Ok(format!(
         "Ottla acknowledges a record when it is on the disk. Apache Kafka with its defaults does so earlier. *Kafka with flush* has\n\
          `log.flush.interval.messages=1`, and is as durable as Ottla. Each figure is the median of {} passes {}, in which the brokers took turns.\n\
+         {}{}\n\
          A broker has no latency at a rate that it could not keep up with. The last column has the [stolen time](METHOD.md#stops-of-the-machine) of the three brokers.\n\n{}{}",
         options.passes,
         results.days(&summary::main_rows()),
+        options.memory_state(),
+        if options.brief { " Kafka with flush ran only in the first pass." } else { "" },
         image(&options.output, "summary", "Ottla against Kafka in the main rows", plots::summary(results))?,
         summary::table(results, &summary::headlines(results)),
     ))
+}
+
+fn losses_section(results: &Results) -> String {
+    let losses = summary::losses(results);
+    let mut text = if losses.is_empty() {
+        "Apart from durable round trips, Ottla loses in the main figure of no other row on this page.\n"
+            .to_owned()
+    } else {
+        format!(
+            "Ottla loses in the main figure of these other rows. [Their tables](#rows) show whether they ran more than once.\n\n{}",
+            summary::table(results, &losses)
+        )
+    };
+    if let Some(table) = summary::lost_round_trips(results) {
+        text += &format!(
+            "\nThese durable round trips are slower than those of Kafka with flush, or take more than {} times as long as the floor's:\n\n{table}",
+            summary::FLOOR_TIMES
+        );
+    }
+    text
 }
 
 fn with_summary(page: &str, summary: &str) -> String {

@@ -9,7 +9,20 @@ use super::{
     threads,
     verdict::Required,
 };
-use crate::rows::Row;
+use crate::rows::{Row, timeline};
+
+/// The heading and the name of each figure of a part of a round.
+const OF_PARTS: [(&str, &str); 9] = [
+    ("p50, ms", "p50_ms"),
+    ("p99, ms", "p99_ms"),
+    ("longest wait, ms", "max_ms"),
+    ("written, MB/s", "written_mb_per_s"),
+    ("writes a second", "writes_per_s"),
+    ("read, MB/s", "read_mb_per_s"),
+    ("reads a second", "reads_per_s"),
+    ("unsorted, MB", "unsorted_mb"),
+    ("machine stopped, %", "stopped_percent"),
+];
 
 /// A section for each of these rows that has run. `with_threads` adds the CPU time of threads.
 pub fn tables(results: &Results, rows: &[&Row], with_threads: bool) -> String {
@@ -73,13 +86,30 @@ pub fn table(results: &Results, row: &str) -> String {
             body.iter_mut().for_each(|cells| drop(cells.remove(column)));
         }
     }
-    markdown(&Vec::from_iter(headings.iter().map(String::as_str)), &body)
+    let parts = kinds.iter().filter_map(|&kind| parts(results, row, kind));
+    markdown(&Vec::from_iter(headings.iter().map(String::as_str)), &body) + &String::from_iter(parts)
+}
+
+/// A table with a line for each part of the round, if the row has parts.
+fn parts(results: &Results, row: &str, kind: Kind) -> Option<String> {
+    let mut body = Vec::new();
+    let mut seconds = 0.0;
+    for part in 1..=timeline::PARTS {
+        let median = |figure| results.median(row, kind, &format!("{}{figure}", timeline::prefix(part)));
+        seconds += median("seconds")?;
+        let mut cells = vec![format!("{} s", digits(seconds))];
+        cells.extend(OF_PARTS.map(|(_, figure)| median(figure).map_or("–".to_owned(), digits)));
+        body.push(cells);
+    }
+    let first = format!("{}, until", label(kind));
+    let headings = [&[first.as_str()][..], &OF_PARTS.map(|(heading, _)| heading)].concat();
+    Some(format!("\n{}", markdown(&headings, &body)))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{rows, runner::Step};
+    use crate::{cgroup::CLOUD, rows, runner::Step};
 
     fn both(row: &str, kafka: &[(&str, f64)], ottla: &[(&str, f64)]) -> Results {
         Results::new(256.0).with(row, Kind::Kafka, kafka).with(row, Kind::Ottla, ottla)
@@ -128,22 +158,31 @@ mod tests {
 
     #[test]
     fn a_burst_is_compared_with_kafka_only_on_a_fast_disk() {
-        let burst = |disk| both("burst", &[("p50_ms", 4.0)], &[("p99_ms", 3.5), ("append_mb_per_s", disk)]);
-        check(&burst(500.0), "< Kafka's p50: yes");
+        let burst =
+            |disk| both("burst", &[("mb_per_s", 4.0)], &[("mb_per_s", 8.0), ("append_mb_per_s", disk)]);
+        check(&burst(500.0), "≥ 2x: yes");
         assert!(!table(&burst(499.0), "burst").contains("required"));
     }
 
     #[test]
-    fn the_latency_limit_is_the_larger_of_two() {
-        let figures = |durable| {
-            both(
-                "delivery",
-                &[("delivered_p50_ms", 0.2)],
-                &[("delivered_p50_ms", 0.3), ("durable_4k_p50_ms", durable)],
-            )
+    fn a_durable_round_trip_is_compared_with_the_disk_and_with_kafka_with_flush() {
+        let p50 = |ms| [("delivered_p50_ms", ms), ("durable_4k_p50_ms", 0.1)];
+        let results = both("delivery", &p50(0.2), &p50(0.3)).with("delivery", Kind::KafkaFlush, &p50(0.5));
+        check(&results, "= 0.250 ms: **no**");
+        check(&results, "≤ Kafka with flush: yes");
+    }
+
+    #[test]
+    fn the_tail_on_the_cloud_machine_has_a_limit_for_each_rate() {
+        let on_cloud = |row, rate| Results {
+            machine: Some(CLOUD),
+            ..Results::new(256.0).with(row, Kind::Ottla, &[("mb_per_s", rate), ("p99_ms", 3.0)])
         };
-        check(&figures(0.1), "= 0.260 ms: **no**");
-        check(&figures(0.2), "= 0.350 ms: yes");
+        check(&on_cloud("medium-wide", 16.4), "≤ 2.00 ms: **no**");
+        check(&on_cloud("steady-wide", 49.2), "≤ 5.00 ms: yes");
+        check(&on_cloud("followed-wide", 17.01), "≤ 2.00 ms: **no**");
+        check(&on_cloud("followed-wide", 50.01), "≤ 5.00 ms: yes");
+        assert!(!table(&on_cloud("followed-wide", 80.0), "followed-wide").contains("required"));
     }
 
     #[test]

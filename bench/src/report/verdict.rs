@@ -17,11 +17,8 @@ pub enum Required {
     AtMost(f64),
     /// At least Kafka's steady rate of requests multiplied by this factor.
     OfSteadyRate(f64),
-    /// Less than Kafka's p50.
-    BelowP50,
-    /// At most the larger of two values: Kafka's figure multiplied by the first number, or the duration of a
-    /// durable 4 KiB write plus the second number in milliseconds.
-    OrDurable(f64, f64),
+    /// No worse than the figure of Kafka with flush.
+    LikeFlush,
     /// At most the duration of a durable 4 KiB write plus this many milliseconds.
     Durable(f64),
     /// No worse than the floor's figure multiplied by this factor.
@@ -61,16 +58,17 @@ impl Required {
         let kafka = |times: f64, figure| results.median(row, Kind::Kafka, figure).map(|kafka| times * kafka);
         let durable = |plus| results.median(row, Kind::Ottla, "durable_4k_p50_ms").map(|write| write + plus);
         let in_ms = |limit: Option<f64>| limit.map(|ms| format!(" = {} ms", digits(ms))).unwrap_or_default();
+        let is_rate = line.figure.ends_with("_per_s");
+        let no_worse = if is_rate { '≥' } else { '≤' };
         let (words, at_least, limit) = match self {
             Required::AtLeast(times) => (format!("≥ {times}x"), true, kafka(times, &line.figure)),
             Required::AtMost(times) => (format!("≤ {times}x"), false, kafka(times, &line.figure)),
             Required::OfSteadyRate(times) => {
                 (format!("≥ {times}x Kafka's steady rate"), true, kafka(times, "requests_per_s"))
             }
-            Required::BelowP50 => ("< Kafka's p50".to_owned(), false, kafka(1.0, "p50_ms")),
-            Required::OrDurable(times, plus) => {
-                let limit = kafka(times, &line.figure).zip(durable(plus)).map(|(a, b)| a.max(b));
-                (format!("≤ max({times}x, durable write + {plus} ms){}", in_ms(limit)), false, limit)
+            Required::LikeFlush => {
+                let limit = results.median(row, Kind::KafkaFlush, &line.figure);
+                (format!("{no_worse} Kafka with flush"), is_rate, limit)
             }
             Required::Durable(plus) => {
                 (format!("≤ durable write + {plus} ms{}", in_ms(durable(plus))), false, durable(plus))
@@ -78,8 +76,7 @@ impl Required {
             Required::Minimum(least) => (format!("≥ {least}"), true, Some(least)),
             Required::OfFloor(times) => {
                 let limit = results.median(row, Kind::Floor, &line.figure).map(|floor| times * floor);
-                let is_rate = line.figure.ends_with("_per_s");
-                (format!("{} {times}x the floor", if is_rate { '≥' } else { '≤' }), is_rate, limit)
+                (format!("{no_worse} {times}x the floor"), is_rate, limit)
             }
             Required::OfBaseline(times, figure) => {
                 let limit = results.median(row, Kind::Baseline, figure).map(|baseline| times * baseline);

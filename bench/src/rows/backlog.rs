@@ -65,9 +65,7 @@ fn run(context: &Context, kind: Kind, bytes: u64, partitions: i32, writer: Write
             }
         }
         figures.set("written_mb_per_s", bytes as f64 / 1e6 / started.elapsed().as_secs_f64());
-        if let Some(unsorted) = sorting::unsorted_bytes(broker)? {
-            figures.set("unsorted_mb", unsorted as f64 / 1e6);
-        }
+        sorting::note(broker, "", figures)?;
 
         franz_go(context, broker, &topic, &format!("drain:{records}"), figures)?;
         figures.set("read_per_byte", (bytes_read()? - read_before) as f64 / bytes as f64);

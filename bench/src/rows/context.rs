@@ -22,7 +22,8 @@ use ottla_bench_harness::{
 };
 
 use crate::{
-    cgroup::Cgroups,
+    cache::Filler,
+    cgroup::{Cgroups, DiskUse},
     client::{Topic, create_topic, delete_topic},
     floor,
     options::Options,
@@ -56,6 +57,8 @@ pub struct Context {
     pub sleeper: Sleeper,
     /// The topics to delete after the current row.
     pub leftovers: Mutex<Vec<(SocketAddr, String)>>,
+    /// Fills the page cache of `cgroups`. `None` with cold memory.
+    pub filler: Option<Filler>,
     /// The limits. They must be dropped after `shared`.
     pub cgroups: Option<Cgroups>,
 }
@@ -113,9 +116,9 @@ impl Context {
         })?)
     }
 
-    /// Puts a broker under the limits of `--machine`.
+    /// Puts a broker into the cgroups, so that it sees their limits from its start.
     pub fn confine(&self, prepared: Prepared) -> Result<Prepared> {
-        match self.cgroups.as_ref().filter(|_| self.options.machine.is_some()) {
+        match &self.cgroups {
             Some(cgroups) => Ok(prepared.in_cgroups(cgroups.member_lists()?)),
             None => Ok(prepared),
         }
@@ -154,7 +157,8 @@ impl Context {
                 disk::delete(&dir).doing(format_args!("delete {}", dir.display()))?;
             }
         }
-        self.settle()
+        self.fill_cache()?;
+        self.write_back()
     }
 
     /// Ends the shared broker, if there is one, and deletes its data.
@@ -193,9 +197,37 @@ impl Context {
         self.check_interrupted()
     }
 
-    /// Writes all dirty pages of the data directory to the disk.
+    /// Prepares a measurement: writes all dirty pages to the disk, and fills the brokers' page cache.
     pub fn settle(&self) -> Result<()> {
+        self.write_back()?;
+        self.fill_cache()
+    }
+
+    /// Writes all dirty pages of the data directory to the disk.
+    pub fn write_back(&self) -> Result<()> {
         disk::settle(&self.options.dir).doing("write back the data directory")
+    }
+
+    /// Fills the free memory of the brokers. That is fastest right after it was freed, before the host takes it.
+    pub fn fill_cache(&self) -> Result<()> {
+        let Some((filler, cgroups)) = self.filler.as_ref().zip(self.cgroups.as_ref()) else { return Ok(()) };
+        let filled = filler.fill(cgroups);
+        // Ctrl-C also ends the process that fills.
+        filled.or_else(|failure| self.check_interrupted().and(Err(failure)))
+    }
+
+    /// What the brokers have asked of the disk so far. `None` if the disk has no limits.
+    pub fn disk_use(&self) -> Result<Option<DiskUse>> {
+        let limited = self.cgroups.as_ref().zip(self.device.as_ref());
+        limited.map_or(Ok(None), |(cgroups, device)| cgroups.disk_use(device))
+    }
+
+    /// The disk's rate of durable appends in bytes per second, measured for this long.
+    pub fn append_rate(&self, time: Duration) -> Result<f64> {
+        self.write_back()?;
+        let rate = disk::append_rate(&self.options.dir, time, || self.check_interrupted().is_err());
+        self.check_interrupted()?;
+        rate.doing("measure the disk")
     }
 
     /// The length of a normal round.

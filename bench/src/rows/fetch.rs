@@ -290,6 +290,7 @@ pub fn large(context: &Context, kind: Kind) -> Result<Figures> {
             figures.set_round(prefix, &outcome, &used);
             Ok(())
         };
+        context.settle()?;
         filled.write(context, broker)?;
         read("fresh.")?;
         sorting::finish(context, broker)?;
@@ -330,10 +331,11 @@ fn fetch(context: &Context, broker: &Broker, reads: Reads, until: Until) -> Resu
     load(context, broker, connections, 1, reads, until)
 }
 
-/// Removes the broker's files from the page cache.
+/// Removes the broker's files from the page cache, and gives their room to the filler.
 pub fn evict(context: &Context, broker: &Broker) -> Result<()> {
-    context.settle()?;
-    disk::evict(&broker.data()).doing("evict the data from the page cache")
+    context.write_back()?;
+    disk::evict(&broker.data()).doing("evict the data from the page cache")?;
+    context.fill_cache()
 }
 
 /// The speed of O_DIRECT reads of the same segments, in MB/s.

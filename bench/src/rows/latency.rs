@@ -14,6 +14,8 @@ use crate::{
 
 /// The requests per second of each step of `latency`.
 pub const RATES: [u32; 7] = [1000, 2000, 5000, 10_000, 20_000, 40_000, 80_000];
+/// Those of them that the summary shows.
+const BRIEF_RATES: [u32; 2] = [1000, 5000];
 
 /// The row `steady`.
 pub fn steady(context: &Context, kind: Kind) -> Result<Figures> {
@@ -50,16 +52,19 @@ pub fn rising(context: &Context, kind: Kind) -> Result<Figures> {
         for time in context.warm_ups(broker, false) {
             step(SMALL.rate, time)?;
         }
-        figures.set("highest_rate_per_s", 0.0);
-        for rate in RATES {
+        let mut highest = 0;
+        for rate in RATES.into_iter().filter(|rate| !context.options.brief || BRIEF_RATES.contains(rate)) {
             let ((phase, ()), samples) = step(rate, context.round() * 2 / 3)?;
             if samples.overloaded {
                 break;
             }
             samples.report(&format!("{rate}."), &phase, figures)?;
             if figures.0[&format!("{rate}.requests_per_s")] >= 0.95 * f64::from(rate) {
-                figures.set("highest_rate_per_s", rate.into());
+                highest = rate;
             }
+        }
+        if !context.options.brief {
+            figures.set("highest_rate_per_s", highest.into());
         }
         Ok(())
     })

@@ -9,9 +9,9 @@ use self::Trait::{
 use crate::{
     floor::Mode::{self, Append, Ring, Spaced},
     rows::{
-        Context, Figures, background, backlog, commit, compaction, encrypted, fetch, followed, groups,
-        growth, java, latency, libraries, old_clients, ordered, partitions, produce, queue, rebalance,
-        rented, schedule, start, transactions, unsorted, waiting, wake,
+        Context, Figures, background, backlog, commit, compaction, delivered, encrypted, fetch, followed,
+        groups, growth, java, latency, libraries, old_clients, ordered, partitions, produce, queue,
+        rebalance, rented, schedule, start, timeline, transactions, unsorted, waiting, wake,
     },
 };
 
@@ -64,7 +64,7 @@ pub enum Trait {
 
 /// All rows, in the order of the results.
 #[rustfmt::skip]
-pub static ALL: [Row; 61] = [
+pub static ALL: [Row; 64] = [
     row("sustained", None, produce::sustained, &[Shared, Flush, Disk, Floor(Append)],
         "Batches of 16 KiB to 16 partitions, 16 x 5, until they are on the disk"),
     row("sustained-wide", None, produce::sustained_wide, &[Shared, Flush, Disk, Floor(Append)],
@@ -77,7 +77,7 @@ pub static ALL: [Row; 61] = [
         "Batches of 1 MB to 4 partitions, 4 x 5, until they are on the disk"),
     row("burst", Some('a'), produce::burst, &[Shared, Flush, Disk],
         "A burst of batches of 16 KiB to 16 partitions, 16 x 5"),
-    row("burst-large", Some('b'), produce::burst_large, &[Shared, Flush, Disk],
+    row("burst-large", Some('b'), produce::burst_large, &[Shared, Flush, Disk, Floor(Append)],
         "A burst of batches of 1 MB to 4 partitions, 4 x 5"),
     row("small-batches", Some('c'), produce::small_batches, &[Shared, Flush, Floor(Ring)],
         "One record of 100 B per request to 16 partitions, 64 x 1, 8 x 1 and 2 x 1"),
@@ -97,13 +97,17 @@ pub static ALL: [Row; 61] = [
         "Batches of 1 KiB to 16 partitions at fixed rates, timed from when they were due"),
     row("followed", None, followed::run, &[Shared, Flush],
         "The loads of `steady` and `burst`, with a consumer on each partition"),
+    row("delivered", None, delivered::fresh, &[Shared, Flush],
+        "Batches of 16 KiB to 16 partitions, 16 x 5, counted when a consumer on each partition has them"),
+    row("delivered-flooded", None, delivered::flooded, &[Shared],
+        "The load of `delivered`, right after a flood to a topic that nobody reads"),
     row("delivery", Some('h'), wake::run, &[Shared, Flush],
         "One record to a consumer whose fetch waits"),
     row("java-producer", None, java::producer, &[Shared, Flush, Java],
         "Java's producer with its defaults: values of 1,000 B to 16 partitions"),
     row("java-consumer", None, java::consumer, &[Shared, Java],
         "Java's consumer with its defaults: values of 100 B from 4 partitions"),
-    row("sarama", None, libraries::sarama, &[Shared, Go, OttlaOs, Nats],
+    row("sarama", None, libraries::sarama, &[Shared, Flush, Go, OttlaOs, Nats],
         "sarama with its defaults: values of 500 B to 6 partitions. NATS gets them from nats.go, in one stream"),
     row("franz-go", None, libraries::franz_go, &[Shared, Go, OttlaOs],
         "franz-go with its defaults: values of 500 B to 6 partitions"),
@@ -129,7 +133,7 @@ pub static ALL: [Row; 61] = [
         "The load of `steady-wide`, while a consumer reads from the disk"),
     row("tls", Some('p'), encrypted::run, &[Shared, Starts],
         "TLS 1.3: batches of 16 KiB, 16 x 5, and fetches of 1 MiB, 4 x 1"),
-    row("commits", Some('k'), commit::run, &[Shared],
+    row("commits", Some('k'), commit::run, &[Shared, Flush],
         "Commits of one offset, 64 x 1 and 1 x 1"),
     row("transactions", Some('t'), transactions::new_protocol, &[Shared, Flush],
         "Transactions of 16 producers with 3 partitions each"),
@@ -168,7 +172,7 @@ pub static ALL: [Row; 61] = [
         "An ordered topic with a view, beside a topic without one"),
     row("ordered-group", Some('y'), ordered::group, &[Starts, KafkaOnce],
         "A topic with one order, and 12 consumers that need 1 ms for a record"),
-    row("queue", None, queue::run, &[],
+    row("queue", None, queue::run, &[Flush],
         "A share group of 16 members on 1 and on 16 partitions, and one record to a waiting member"),
     row("schedule", None, schedule::run, &[Starts, OnlyOttla],
         "1,000 scheduled records a second, also while a million others wait"),
@@ -176,6 +180,8 @@ pub static ALL: [Row; 61] = [
         "10,000 and 100,000 partitions"),
     row("growth", Some('s'), growth::run, &[Starts, OnlyOttla],
         "Ten times the topics, groups, connections and bytes in a record"),
+    row("followed-wide", None, timeline::run, &[Starts, OnlyOttla, Rented],
+        "Batches of 16 KiB to 256 partitions at a fixed rate, with a consumer on each partition"),
     row("light-sorting", None, rented::light_sorting, &[Starts, OnlyOttla, Rented],
         "The load of `light-wide`, until the broker has sorted the records of a burst"),
     row("light-neighbour", None, rented::light_neighbour, &[Starts, OnlyOttla, Rented, Floor(Spaced)],

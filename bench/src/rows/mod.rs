@@ -2,13 +2,14 @@
 //!
 //! A row has several rounds. Only the last one counts, and the others warm up the broker. Before each round,
 //! all dirty pages are written to the disk. Otherwise, a broker that acknowledges from the page cache would
-//! leave its writes to the next round.
+//! leave its writes to the next round. The page cache is then filled (`cache.rs`).
 
 mod background;
 mod backlog;
 mod commit;
 mod compaction;
 mod context;
+mod delivered;
 mod encrypted;
 mod fetch;
 mod figures;
@@ -31,6 +32,7 @@ mod rented;
 mod schedule;
 mod sorting;
 mod start;
+pub mod timeline;
 mod transactions;
 mod unsorted;
 mod volume;

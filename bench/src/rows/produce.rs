@@ -211,7 +211,8 @@ pub fn small_batches(context: &Context, kind: Kind) -> Result<Figures> {
         let small = Case::small(context);
         let topic = Topic::on(broker, "rows", small.partitions);
         create_topic(context, broker, &topic)?;
-        for (prefix, connections) in [("", small.connections), ("8.", 8), ("2.", 2)] {
+        let cases = [("", small.connections), ("8.", 8), ("2.", 2)];
+        for &(prefix, connections) in if context.options.brief { &cases[..1] } else { &cases } {
             rounds(context, broker, &topic, &Case { prefix, connections, ..small.clone() }, figures)?;
         }
         Ok(())
@@ -326,7 +327,7 @@ pub fn round(context: &Context, broker: &Broker, topic: &Topic, case: &Case) -> 
     let (mut outcome, _) = send(context, broker, topic, case)?;
     let sync_started = Instant::now();
     let cpu_before = process::own_cpu();
-    context.settle()?;
+    context.write_back()?;
     let sync_cpu = process::own_cpu() - cpu_before;
     outcome.elapsed = started.elapsed();
     let final_sync = Some(sync_started.elapsed());

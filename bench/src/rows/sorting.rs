@@ -31,11 +31,18 @@ pub fn allow(broker: &mut Broker, is_allowed: bool) -> Result<()> {
     broker.set_variable("OTTLA_TEST_SORTING", (!is_allowed).then_some("never"))
 }
 
+/// Adds the unsorted bytes, if the broker has such a figure.
+pub fn note(broker: &Broker, prefix: &str, figures: &mut Figures) -> Result<()> {
+    if let Some(bytes) = unsorted_bytes(broker)? {
+        figures.set(format!("{prefix}unsorted_mb"), bytes as f64 / 1e6);
+    }
+    Ok(())
+}
+
 /// Adds the work that a load has left: the unsorted bytes, and the time to sort them.
 pub fn report(context: &Context, broker: &Broker, figures: &mut Figures) -> Result<()> {
-    let Some(bytes) = unsorted_bytes(broker)? else { return Ok(()) };
-    figures.set("unsorted_mb", bytes as f64 / 1e6);
-    if !context.options.skip_sorting {
+    note(broker, "", figures)?;
+    if figures.0.contains_key("unsorted_mb") && !context.options.skip_sorting {
         figures.set("sorting_s", finish(context, broker)?.as_secs_f64());
     }
     Ok(())
@@ -43,6 +50,9 @@ pub fn report(context: &Context, broker: &Broker, figures: &mut Figures) -> Resu
 
 /// Waits until all records are in segments, and returns how long the broker has sorted.
 pub fn finish(context: &Context, broker: &Broker) -> Result<Duration> {
+    if broker.http().is_none() {
+        return Ok(Duration::ZERO);
+    }
     let started = Instant::now();
     let mut left = 0;
     let mut changed = started;

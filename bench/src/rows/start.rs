@@ -32,6 +32,9 @@ const EMPTY_STARTS: u32 = 9;
 pub fn run(context: &Context, kind: Kind) -> Result<Figures> {
     let mut figures = Figures::default();
     empty(context, kind, &mut figures)?;
+    if context.options.brief {
+        return Ok(figures);
+    }
     let restarted = super::measure(context.start(kind)?, |broker, figures| killed(context, broker, figures))?;
     figures.0.extend(restarted.0);
     Ok(figures)
@@ -57,7 +60,8 @@ pub fn idle(context: &Context, kind: Kind) -> Result<Figures> {
 fn empty(context: &Context, kind: Kind, figures: &mut Figures) -> Result<()> {
     let topic = Topic::new("first", 1);
     let mut starts = Vec::new();
-    for _ in 0..if kind.is_ottla() { EMPTY_STARTS } else { context.options.rounds } {
+    let slow_starts = if context.options.brief { 1 } else { context.options.rounds };
+    for _ in 0..if kind.is_ottla() { EMPTY_STARTS } else { slow_starts } {
         let prepared = context.prepare(kind)?;
         // Otherwise, the broker's first sync would wait for the deletion of the previous directory.
         context.settle()?;

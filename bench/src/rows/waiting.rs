@@ -41,7 +41,7 @@ pub fn min_bytes(context: &Context, kind: Kind) -> Result<Figures> {
             let topic = Topic::on(broker, &format!("{prefix}waiting"), APPENDS.partitions);
             let followers = Followers { per_partition: 30, min_bytes, wait_ms: 2000 };
             let batch = APPENDS.batch(context);
-            let share = followed::follow(context, broker, &topic, &batch, followers, |broker| {
+            let share = followed::follow(context, broker, &topic, &batch, followers, |broker, _| {
                 context.settle()?;
                 let ((phase, ()), samples) = paced::during(context, broker, &topic, APPENDS, || {
                     context.pause(context.warm_ups(broker, false).iter().sum())?;
