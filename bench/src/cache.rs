@@ -26,6 +26,8 @@ pub const FLAG: &str = "--read-filler";
 const MEMORY_BYTES: u64 = 8 << 30;
 /// A cgroup with less room is full.
 const ROOM_MIN: u64 = 2 << 20;
+/// A kernel that evicts idle pages, for example with DAMON, frees memory during a slow filling. So it is repeated.
+const FILLINGS_MAX: u32 = 4;
 
 /// The file whose pages fill the cache. It has no name, so it ends with the benchmark.
 pub struct Filler(File);
@@ -38,7 +40,7 @@ impl Filler {
         let filler = Filler(file.doing(path.display())?);
         fs::remove_file(&path).doing(path.display())?;
         filler.fill(cgroups)?;
-        if cgroups.free_memory()? > cgroups.memory_limit()? / 2 {
+        if cgroups.free_memory()? > cgroups.memory_limit()? / 8 * 7 {
             return Err("this file system does not keep holes in the page cache".into());
         }
         Ok(filler)
@@ -46,10 +48,23 @@ impl Filler {
 
     /// Fills only the free memory, so that the pages of the broker stay.
     pub fn fill(&self, cgroups: &Cgroups) -> Result<()> {
-        let room = cgroups.free_memory()?;
+        let mut room = cgroups.free_memory()?;
         if room < ROOM_MIN {
             return Ok(());
         }
+        let tolerated = cgroups.memory_limit()? / 32;
+        for _ in 0..FILLINGS_MAX {
+            self.read(cgroups, room)?;
+            room = cgroups.free_memory()?;
+            if room <= tolerated {
+                return Ok(());
+            }
+        }
+        eprintln!("the page cache is not full: {} MiB stay free", room >> 20);
+        Ok(())
+    }
+
+    fn read(&self, cgroups: &Cgroups, room: u64) -> Result<()> {
         let grown =
             self.0.metadata().and_then(|it| self.0.set_len(it.len() + room.next_multiple_of(ROOM_MIN)));
         grown.doing("extend the filler")?;
