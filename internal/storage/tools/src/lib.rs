@@ -7,6 +7,7 @@
 //! | `backup` | copies a directory while a broker uses it |
 //! | [`offline`] | adds whole logs for an import, and reads them for an export |
 //! | `idle_state` | changes users and deletes topics while no broker runs |
+//! | `new_files` | makes the files of a backup, an import or an export durable |
 //!
 //! They read and write through the broker's own code. Most of their tests need a running store too, and are in
 //! `internal/storage/local/tests`.
@@ -14,6 +15,7 @@
 mod backup;
 mod idle_state;
 pub mod inspect;
+mod new_files;
 pub mod offline;
 pub mod repair;
 

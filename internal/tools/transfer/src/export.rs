@@ -1,6 +1,6 @@
 //! Writes the log directory of a Kafka node that is both broker and controller, and that has stopped in order.
 //!
-//! `meta.properties` comes last. Kafka does not start without it, so it never uses an interrupted export.
+//! `meta.properties` comes last, when all other files are durable. Kafka does not start without it, so it never uses an interrupted export.
 
 use std::{fs, io, path::Path};
 
@@ -11,7 +11,9 @@ use ottla_engine::{
 };
 use ottla_records::{BatchBuilder, LeaderEpoch, NewRecord, Offset, RecordBatch, TopicId};
 use ottla_storage::{SettingsOwner, StoredSettings, TopicRow, settings_to_text};
-use ottla_storage_tools::offline::{LogWriter, OfflineError, StoredData, WrittenLog, failed, sync_dir};
+use ottla_storage_tools::offline::{
+    LogWriter, OfflineError, StoredData, WrittenLog, failed, sync_dir, sync_trees,
+};
 
 use crate::{
     Job, Result, Summary,
@@ -95,13 +97,15 @@ impl Export<'_> {
         write_file(&dir.join("replication-offset-checkpoint"), &checkpoint_text(&self.ends))?;
         // With this file, Kafka trusts the indexes and reads no segments at its start.
         write_file(&dir.join(".kafka_cleanshutdown"), r#"{"version":0,"brokerEpoch":-1}"#)?;
-        sync_dir(dir)?;
+        sync_trees(dir, vec![dir.into()])?;
 
         let cluster_id = source.cluster_id.clone().filter(|id| validate(id).is_ok());
         let cluster_id = cluster_id.unwrap_or_else(|| TopicId(job.random.next_16()).to_string());
         let meta =
             format!("version=1\ncluster.id={cluster_id}\ndirectory.id={directory_id}\nnode.id={node_id}\n");
-        write_file(&dir.join(log_dir::META), &meta)?;
+        let path = dir.join(log_dir::META);
+        write_file(&path, &meta)?;
+        fs::File::open(&path).and_then(|file| file.sync_all()).map_err(failed(&path))?;
         sync_dir(dir)?;
         sync_dir(&dir.join(".."))?;
         if source.configured.is_none() {
@@ -278,7 +282,7 @@ fn write_partition_files(dir: &Path, id: TopicId, log: &WrittenLog) -> Result<()
     if !epochs.is_empty() {
         write_file(&dir.join("leader-epoch-checkpoint"), &checkpoint_text(&epochs))?;
     }
-    Ok(sync_dir(dir)?)
+    Ok(())
 }
 
 fn server_properties(dir: &Path, node_id: i32, configured: Option<&StoredSettings>) -> String {

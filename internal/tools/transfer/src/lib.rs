@@ -110,7 +110,8 @@ fn check_outside(target: &Path, source: &Path) -> Result<()> {
     Ok(())
 }
 
+/// The file is not durable yet.
 fn write_file(path: &Path, text: &str) -> Result<()> {
     let mut file = private_file().create_new(true).open(path).map_err(failed(path))?;
-    Ok(file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(failed(path))?)
+    Ok(file.write_all(text.as_bytes()).map_err(failed(path))?)
 }

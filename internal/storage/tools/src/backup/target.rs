@@ -9,19 +9,19 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use ottla_storage::{Access, Disk, FileKind};
+use ottla_storage::Disk;
 use ottla_storage_files::data_dir::{ACCESS_FILE, UNFINISHED_STATE, is_incomplete, is_unused};
 use ottla_storage_local::STATE_FILE;
 
 pub use super::clients::fence_clients;
 use super::error::{BackupError, failed};
-use crate::inspect::{
-    InspectError,
-    data_dir::{self, DIRS},
+use crate::{
+    inspect::{
+        InspectError,
+        data_dir::{self, DIRS},
+    },
+    new_files,
 };
-
-/// With more files, one sync of the whole file system is faster.
-const SINGLE_SYNCS_MAX: usize = 256;
 
 /// Fails unless the directory is missing, or has nothing of value. The `ignored` names do not count.
 pub fn check_empty(target: &Path, ignored: &[&str]) -> Result<(), BackupError> {
@@ -57,17 +57,8 @@ pub fn begin(disk: &dyn Disk, target: &Path) -> Result<(), BackupError> {
 /// Makes the copy durable, and gives its state database the final name. Returns the length of all files in bytes.
 pub fn complete(disk: &dyn Disk, target: &Path) -> Result<u64, BackupError> {
     let (dirs, files) = contents(disk, target).map_err(failed(target))?;
-    let mut is_synced = files.len() > SINGLE_SYNCS_MAX;
-    for dir in dirs.iter().take(1 + DIRS.len()) {
-        is_synced = is_synced && disk.sync_fs(dir).map_err(|error| failed(dir)(error.into()))?;
-    }
-    if !is_synced {
-        for path in &files {
-            let file = disk.open(path, Access::Read, FileKind::Cached);
-            file.and_then(|file| Ok(file.sync()?)).map_err(failed(path))?;
-        }
-        dirs.iter().try_for_each(|dir| disk.sync_dir(dir).map_err(|error| failed(dir)(error.into())))?;
-    }
+    let roots = &dirs[..dirs.len().min(1 + DIRS.len())];
+    new_files::sync(disk, roots, &dirs, &files).map_err(|(path, error)| failed(&path)(error))?;
     let bytes = files.iter().map(|path| disk.file_len(path).map_err(failed(path))).sum::<Result<u64, _>>()?;
     let name = target.join(STATE_FILE);
     fs::rename(target.join(UNFINISHED_STATE), &name).map_err(failed(&name))?;

@@ -26,7 +26,7 @@ use ottla_storage_state::{
     AdoptedState, AdoptingDb, GroupPart, PLACEHOLDER, ReadOnlyStateDb, check_database, write_topic_list,
 };
 
-use super::{LogWriter, OfflineError, WrittenLog, failed, sync_dir};
+use super::{LogWriter, OfflineError, WrittenLog, failed, sync_dir, sync_trees};
 use crate::inspect::{ReadOnlyDisk, data_dir::DIRS, remote::RemoteList};
 
 /// A data directory that gets new topics. No broker can start while this exists.
@@ -153,12 +153,13 @@ impl Adoption {
         self.written.push((id, log.to_checkpoint()));
     }
 
-    /// Makes the topics visible. The broker's leader epoch becomes at least `epoch`.
+    /// Makes the logs durable, and then the topics visible. The broker's leader epoch becomes at least `epoch`.
     ///
     /// # Errors
     /// If the disk fails or is full.
     pub fn commit(mut self, state: &AdoptedState, epoch: LeaderEpoch) -> Result<(), OfflineError> {
-        sync_dir(self.files.root())?;
+        let dirs = self.written.iter().map(|(id, _)| self.files.dir(*id)).collect();
+        sync_trees(self.files.root(), dirs)?;
         let mut written = std::mem::take(&mut self.written);
         self.change_checkpoint(&mut |checkpoint| {
             checkpoint.epoch = checkpoint.epoch.max(epoch.0);

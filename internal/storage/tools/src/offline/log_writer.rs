@@ -15,7 +15,7 @@ use ottla_storage_files::{
 };
 use ottla_storage_local::{RealDisk, formats::Epochs};
 
-use super::{OfflineError, failed, sync_dir};
+use super::{OfflineError, failed};
 
 /// The most bytes and the most offsets of a segment. Its indexes have 31 bits for each.
 const SEGMENT_MAX: i64 = i32::MAX as i64;
@@ -35,7 +35,7 @@ pub struct LogWriter {
     must_roll: bool,
 }
 
-/// A complete, durable log. It ends with an empty segment.
+/// A complete log. It ends with an empty segment.
 #[derive(Debug)]
 pub struct WrittenLog {
     pub start: Offset,
@@ -135,12 +135,11 @@ impl LogWriter {
         self.append(&header, &batch)
     }
 
-    /// Makes everything in the log's directory durable.
+    /// Writes the rest of the log. It is durable only after [`sync_trees`](super::sync_trees).
     pub fn finish(mut self) -> Result<WrittenLog, OfflineError> {
         self.close_segment()
             .and_then(|()| NewSegment::create(&self.dir, self.log.end))
             .map_err(failed(&self.dir))?;
-        sync_dir(&self.dir)?;
         self.log.epochs.start_at(self.log.start);
         Ok(self.log)
     }
@@ -179,14 +178,12 @@ impl LogWriter {
         add_time_entry(&mut segment.reached, &mut times);
         segment.write([&[], &[], &times])?;
         segment.files.iter_mut().try_for_each(Write::flush)?;
-        segment.files.iter().try_for_each(|file| file.get_ref().sync_all())?;
         let base = segment.reached.base;
         let aborted = mem::take(&mut self.log.transactions.unindexed);
         if !aborted.is_empty() {
             let path = self.dir.join(file_name(base, Part::TxnIndex));
             let file = RealDisk::new(false).open(&path, Access::CreateNew, FileKind::Cached)?;
             self.log.transactions.indexes.push(TxnIndex::empty(base).append(file.as_ref(), &aborted)?);
-            file.sync()?;
         }
         Ok(())
     }

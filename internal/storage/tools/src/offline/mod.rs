@@ -9,12 +9,12 @@ mod stored;
 mod stored_log;
 
 use std::{
-    io,
+    fs, io,
     path::{Path, PathBuf},
 };
 
 use ottla_storage_local::{
-    CheckpointError, LocalStorageError, RecoveryError, StateError, bucket::RemoteError,
+    CheckpointError, LocalStorageError, RealDisk, RecoveryError, StateError, bucket::RemoteError,
 };
 pub use ottla_storage_state::{AdoptedState, GroupOffsets};
 use thiserror::Error;
@@ -25,7 +25,7 @@ pub use self::{
     stored::StoredData,
     stored_log::{Fingerprint, StoredBatch},
 };
-use crate::inspect::InspectError;
+use crate::{inspect::InspectError, new_files};
 
 /// The only folder of Kafka's log directory that an import may write to. In a container, that directory is often the whole
 /// volume. No partition has this name.
@@ -80,7 +80,25 @@ pub fn failed(path: &Path) -> impl Fn(io::Error) -> OfflineError {
     move |error| OfflineError::Io { path: path.into(), error }
 }
 
+/// Makes `root` durable, and these directories of its file system with everything in them.
+pub fn sync_trees(root: &Path, mut dirs: Vec<PathBuf>) -> Result<(), OfflineError> {
+    let mut files = Vec::new();
+    let mut listed = 0;
+    while let Some(dir) = dirs.get(listed).cloned() {
+        for entry in fs::read_dir(&dir).map_err(failed(&dir))? {
+            let entry = entry.map_err(failed(&dir))?;
+            let is_dir = entry.file_type().map_err(failed(&dir))?.is_dir();
+            if is_dir { &mut dirs } else { &mut files }.push(entry.path());
+        }
+        listed += 1;
+    }
+    if !dirs.iter().any(|dir| dir == root) {
+        dirs.push(root.into());
+    }
+    Ok(new_files::sync(&RealDisk::new(false), &[root.into()], &dirs, &files)?)
+}
+
 /// Makes the names in a directory durable.
 pub fn sync_dir(dir: &Path) -> Result<(), OfflineError> {
-    std::fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed(dir))
+    fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(failed(dir))
 }
