@@ -114,6 +114,28 @@ fn a_runbook_repairs_groups() {
 }
 
 #[test]
+fn a_reset_of_all_groups_equals_the_resets_of_each() {
+    let (_broker, shell) = start();
+    fs::write(shell.dir.path().join("plan"), "g,t,0,1\nh,t,0,2\nh,u,0,4\ni,u,0,0\n").unwrap();
+    check(
+        &shell,
+        r#"seq 5 | k console-producer --topic u
+        reset() { k consumer-groups --reset-offsets "$@"; }
+        reset --group g --group h --group i --from-file plan --execute >/dev/null
+        rows() { reset --dry-run "$@" 2>&1 | grep -E '^([ghi] |WARN)' | tr -s ' '; }
+        for to in to-earliest to-latest to-current 'to-offset 4' 'shift-by 2' 'by-duration PT1H'; do
+            for topics in --all-topics '--topic u --topic t'; do
+                [ "$to $topics" = 'shift-by 2 --topic u --topic t' ] && continue
+                for group in g h i; do rows --group $group $topics --$to; done | sort >each
+                rows --all-groups $topics --$to | sort | diff - each
+            done
+        done
+        wc -l <each"#,
+        "6",
+    );
+}
+
+#[test]
 fn a_silent_broker_fails_a_health_check() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let shell = Shell::new(silent.local_addr().unwrap());
