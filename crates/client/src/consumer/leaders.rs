@@ -47,7 +47,7 @@ impl ConsumerState {
         let Some(partition) = self.partitions.get_mut(key) else { return };
         let Some(described) = cluster.topics.get(&key.topic) else {
             // The snapshot was requested before the topic was in use.
-            return self.want_refresh();
+            return self.want_new_topics();
         };
         let led = cluster.leader(&key.topic, key.partition);
         let of_topic = described.as_ref().ok();

@@ -99,10 +99,15 @@ pub(super) struct Broker {
 #[derive(Debug, Default)]
 struct Refreshing {
     is_wanted: bool,
+    /// Whether it is wanted for more than the topics that the snapshot lacks.
+    wants_all: bool,
     is_under_way: bool,
+    /// Whether the refresh under way asks only for those topics.
+    is_partial: bool,
     /// The number of consecutive refreshes that were not sufficient, and when to try again.
     failures: u32,
     not_before: Option<Instant>,
+    /// The end of the last refresh of all topics.
     last: Option<Instant>,
 }
 
@@ -366,14 +371,23 @@ impl ConsumerState {
     /// Requests a refresh of the metadata.
     pub(super) fn want_refresh(&mut self) {
         self.refreshing.is_wanted = true;
+        self.refreshing.wants_all = true;
+    }
+
+    /// Requests the metadata of the topics that the snapshot lacks.
+    pub(super) fn want_new_topics(&mut self) {
+        self.refreshing.is_wanted = true;
     }
 
     /// Processes the result of a refresh: the new metadata, or `None` if no broker responded.
     pub(super) fn refreshed(&mut self, cluster: Option<Arc<Cluster>>, now: Instant) {
         self.refreshing.is_under_way = false;
-        self.refreshing.is_wanted = cluster.is_none();
-        if let Some(cluster) = cluster {
+        if !std::mem::take(&mut self.refreshing.is_partial) && cluster.is_some() {
+            self.refreshing.wants_all = false;
             self.refreshing.last = Some(now);
+        }
+        self.refreshing.is_wanted = self.refreshing.wants_all || cluster.is_none();
+        if let Some(cluster) = cluster {
             self.set_cluster(cluster, now);
         }
         let Refreshing { is_wanted, failures, not_before, .. } = &mut self.refreshing;
@@ -406,7 +420,8 @@ impl ConsumerState {
     }
 
     fn plan_refresh(&mut self, plan: &mut Plan, now: Instant) {
-        let Refreshing { is_wanted, is_under_way, not_before, last, .. } = &mut self.refreshing;
+        let Refreshing { is_wanted, wants_all, is_under_way, is_partial, not_before, last, .. } =
+            &mut self.refreshing;
         if self.partitions.is_empty() || *is_under_way {
             return;
         }
@@ -414,7 +429,15 @@ impl ConsumerState {
         if !plan.is_later(if *is_wanted { *not_before } else { is_too_old_at }, now) {
             *is_under_way = true;
             let topics: BTreeSet<&Arc<str>> = self.partitions.keys().map(|key| &key.topic).collect();
-            plan.steps.push(Step::Refresh(topics.into_iter().cloned().collect()));
+            let is_new =
+                |topic: &&Arc<str>| self.cluster.as_ref().is_none_or(|it| !it.topics.contains_key(*topic));
+            let new = Vec::from_iter(topics.iter().copied().filter(is_new).cloned());
+            *is_partial = !*wants_all && !new.is_empty() && is_too_old_at.is_some_and(|at| now < at);
+            plan.steps.push(Step::Refresh(if *is_partial {
+                new
+            } else {
+                topics.into_iter().cloned().collect()
+            }));
         }
     }
 

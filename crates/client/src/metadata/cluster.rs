@@ -41,7 +41,8 @@ pub(crate) struct Cluster {
 pub(crate) struct Topic {
     /// The topic id (KIP-516), or zero if the brokers do not support ids.
     pub(crate) id: [u8; 16],
-    pub(crate) partitions: BTreeMap<i32, Leadership>,
+    /// Snapshots share this while the topic is not requested again.
+    pub(crate) partitions: Arc<BTreeMap<i32, Leadership>>,
 }
 
 /// The leader of a partition.
@@ -97,6 +98,17 @@ impl Cluster {
         Ok(Self { id, incarnation, behind_since, controller, brokers, source: None, topics })
     }
 
+    /// Adds the other topics of the previous snapshot, unless it is that of another cluster. Errors are left out, because
+    /// they would fail new work although their cause may be gone.
+    pub(super) fn keep_topics_of(&mut self, before: &Self) {
+        if self.incarnation == before.incarnation {
+            let mut topics = before.topics.clone();
+            topics.retain(|_, topic| topic.is_ok());
+            topics.extend(std::mem::take(&mut self.topics));
+            self.topics = topics;
+        }
+    }
+
     /// The broker for a request that any can answer. The source comes first, because another one may be dead. Each failure leads to the next.
     pub(crate) fn any_broker(&self, failures: u32) -> Option<i32> {
         let first = self.brokers.keys().position(|id| Some(*id) == self.source).unwrap_or(0);
@@ -144,7 +156,10 @@ impl Topic {
             let leader = Some(told.leader_id).filter(|id| *id >= 0);
             (told.partition_index, Leadership { leader, epoch: told.leader_epoch })
         };
-        Self { id: *told.topic_id.as_bytes(), partitions: told.partitions.iter().map(led).collect() }
+        Self {
+            id: *told.topic_id.as_bytes(),
+            partitions: Arc::new(told.partitions.iter().map(led).collect()),
+        }
     }
 
     /// Takes over the leaders that have a higher epoch in `known`. Returns whether there are any.
@@ -154,7 +169,7 @@ impl Topic {
             return false;
         }
         let mut has_kept = false;
-        for (index, told) in self.partitions.iter_mut() {
+        for (index, told) in Arc::make_mut(&mut self.partitions) {
             if let Some(newer) = known.partitions.get(index).filter(|it| (0..it.epoch).contains(&told.epoch))
             {
                 *told = *newer;
@@ -239,6 +254,20 @@ mod tests {
         let new = led(Some(&old), 1, 1, 0);
         assert_eq!((new.leader("orders", 0).unwrap(), new.incarnation), (1, old.incarnation.next()));
         assert_eq!(led(Some(&new), 1, 1, 0).incarnation, new.incarnation);
+    }
+
+    #[test]
+    fn a_snapshot_keeps_earlier_topics_but_no_errors_and_nothing_of_another_cluster() {
+        let mut before = led(None, 1, 1, 0);
+        before.topics.insert("events".into(), Ok(Topic::default()));
+        before.topics.insert("secret".into(), Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED));
+        for (id, names) in [(None, &["events", "orders"][..]), (Some("old".into()), &["orders"])] {
+            before.id = id;
+            let mut new = led(Some(&before), 1, 2, 1);
+            new.keep_topics_of(&before);
+            assert_eq!(Vec::from_iter(new.topics.keys().map(|name| &**name)), names);
+            assert_eq!(new.leader("orders", 0).unwrap(), 2);
+        }
     }
 
     #[test]

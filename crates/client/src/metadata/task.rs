@@ -3,8 +3,16 @@
 //! A round asks known brokers and bootstrap addresses in turn. The bootstrap names are resolved again each
 //! time (KIP-899). If a peer is silent for a moment, the next one is asked as well. If no peer responds, a
 //! backoff follows. New requests for a snapshot are accepted at any time, and each ends at its own deadline.
+//!
+//! A round asks for all topics in use, unless new topics are its only reason. Such a *partial* round asks only for the topics
+//! that its callers name, and the snapshot keeps the others.
 
-use std::{collections::HashMap, sync::Arc, task::Poll, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
 
 use futures_util::future::poll_fn;
 use ottla_protocol::messages::metadata::{MetadataRequest, MetadataRequestTopic};
@@ -39,6 +47,8 @@ struct SnapshotRequest {
     failures: u32,
     /// Only a round that begins at this time or later can answer the request.
     not_before: Instant,
+    /// Whether the latest round has asked for its topics.
+    is_asked: bool,
     answer: oneshot::Sender<Result<Arc<Cluster>, Error>>,
 }
 
@@ -61,6 +71,8 @@ impl Metadata {
         let (tell, found) = watch::channel(None);
         let task = Task {
             wanted: HashMap::new(),
+            is_partial: false,
+            complete_at: None,
             pool,
             config,
             seeds,
@@ -99,8 +111,8 @@ impl Metadata {
         }
     }
 
-    /// Fetches a new snapshot with these topics. `failures` is the number of consecutive failures of the
-    /// caller's operation: if it is not 0, a backoff comes first.
+    /// Fetches a new snapshot with these topics. If one of them is new, topics that it does not name may stay as they were.
+    /// `failures` is the number of consecutive failures of the caller's operation: if it is not 0, a backoff comes first.
     ///
     /// # Errors
     /// `Timeout`: no broker responded before the deadline. The cause is the error of the last attempt.
@@ -118,6 +130,7 @@ impl Metadata {
             deadline,
             failures,
             not_before: Instant::now(),
+            is_asked: false,
             answer,
         };
         self.requests.send(request).map_err(|_| closed())?;
@@ -128,6 +141,10 @@ impl Metadata {
 struct Task {
     /// The topics in use, and when each was last requested.
     wanted: HashMap<Arc<str>, Instant>,
+    /// Whether the latest round is partial.
+    is_partial: bool,
+    /// The beginning of the last successful round for all topics in use.
+    complete_at: Option<Instant>,
     pool: Arc<Pool>,
     config: Arc<ClientConfig>,
     seeds: Vec<Address>,
@@ -192,25 +209,48 @@ impl Task {
         self.waiting.push(request);
     }
 
-    /// Starts a round for all topics in use.
+    /// Starts a round for the requests that are due.
     fn begin(&mut self) -> Round {
+        while let Ok(request) = self.requests.try_recv() {
+            self.take(request);
+        }
         let began = Instant::now();
-        let unused = self.config.metadata_max_age;
-        self.wanted.retain(|_, requested| began.saturating_duration_since(*requested) < unused);
+        self.waiting.iter_mut().for_each(|request| request.is_asked = request.not_before <= began);
+        let known = self.tell.borrow().clone();
+        self.is_partial = known.as_deref().is_some_and(|known| self.needs_only_new_topics(known, began));
+        let mut topics =
+            BTreeSet::from_iter(self.waiting.iter().filter(|it| it.is_asked).flat_map(|it| &it.topics));
+        if !self.is_partial {
+            let unused = self.config.metadata_max_age;
+            self.wanted.retain(|_, requested| began.saturating_duration_since(*requested) < unused);
+            topics.extend(self.wanted.keys());
+        }
         // An empty list requests no topics. A missing list would request all.
         let topic =
             |name: &Arc<str>| MetadataRequestTopic { name: Some((&**name).into()), ..Default::default() };
         let request = MetadataRequest {
-            topics: Some(self.wanted.keys().map(topic).collect()),
+            topics: Some(topics.into_iter().map(topic).collect()),
             allow_auto_topic_creation: self.config.allow_auto_create_topics,
             ..MetadataRequest::default()
         };
-        let known = self.tell.borrow().clone();
         let peers = self.peers(known.as_deref());
         let pool = self.pool.clone();
         let seeds = self.seeds.clone();
         let question = Question { pool, seeds, request, timeout: self.config.request_timeout, known };
         Round::begin(question, peers, began)
+    }
+
+    /// Whether a partial round is enough.
+    fn needs_only_new_topics(&self, known: &Cluster, now: Instant) -> bool {
+        let is_for_new_topic = |request: &SnapshotRequest| {
+            request.failures == 0 && request.topics.iter().any(|topic| !known.topics.contains_key(topic))
+        };
+        // An answer without the topics that are behind would end the wait for their epochs.
+        known.behind_since.is_none()
+            && self
+                .complete_at
+                .is_some_and(|at| now.saturating_duration_since(at) < self.config.metadata_max_age)
+            && self.waiting.iter().filter(|request| request.is_asked).all(is_for_new_topic)
     }
 
     /// The peers to ask, in order. Brokers start at a random position, but those with an open connection come
@@ -234,7 +274,11 @@ impl Task {
     }
 
     /// Answers the requests that this round covers.
-    fn found(&mut self, cluster: Cluster, began: Instant) {
+    fn found(&mut self, mut cluster: Cluster, began: Instant) {
+        match self.tell.borrow().as_deref().filter(|_| self.is_partial) {
+            Some(before) => cluster.keep_topics_of(before),
+            None => self.complete_at = Some(began),
+        }
         self.failures = 0;
         self.error = None;
         self.trouble
@@ -250,7 +294,7 @@ impl Task {
         self.pool.set_cluster(known, cluster.addresses());
         let cluster = Arc::new(cluster);
         self.tell.send_replace(Some(cluster.clone()));
-        for request in self.take_those(|request| request.not_before <= began) {
+        for request in self.take_those(|request| request.is_asked) {
             // The caller may have stopped waiting.
             let _ = request.answer.send(Ok(cluster.clone()));
         }
@@ -376,6 +420,33 @@ mod tests {
             let kafka = Kafka::builder([cluster.bootstrap_servers()]).build().unwrap();
             let found = block_on(kafka.cluster(&["orders".into()], kafka.deadline())).unwrap();
             assert_eq!(found.topics["orders"].as_ref().unwrap().partitions[&0].epoch, epoch, "{version:?}");
+        }
+    }
+
+    /// A moved leader shows whether a round has asked for its topic.
+    #[test]
+    #[expect(clippy::disallowed_methods, reason = "the metadata ages with the time of the machine")]
+    fn a_new_topic_is_requested_alone_unless_the_others_need_a_refresh() {
+        let long = Duration::from_secs(300);
+        let short = Duration::from_millis(200);
+        for (age, failures, leader) in [(long, 0, Some(1)), (long, 1, Some(2)), (short, 0, None)] {
+            let cluster = ottla_testing::Cluster::builder().nodes(2).topic("old", 1).topic("new", 1).start();
+            cluster.move_leader("old", 0, 1);
+            let kafka = Kafka::builder([cluster.bootstrap_servers()]).metadata_max_age(age).build().unwrap();
+            let metadata = &kafka.running().unwrap().metadata;
+            let refresh = |topics: &[Arc<str>], failures| {
+                block_on(metadata.refresh(topics, kafka.deadline(), failures)).unwrap()
+            };
+            refresh(&["old".into()], 0);
+            cluster.move_leader("old", 0, 2);
+            if age == short {
+                std::thread::sleep(short);
+            }
+            let found = refresh(&["new".into()], failures);
+            // A complete round drops a topic that nobody has requested for `age`.
+            assert_eq!(found.leader("old", 0).ok(), leader);
+            assert!(found.leader("new", 0).is_ok());
+            assert_eq!(refresh(&["old".into(), "missing".into()], 0).leader("old", 0).unwrap(), 2);
         }
     }
 

@@ -52,7 +52,7 @@ impl TestConsumer {
         self.epoch += 1;
         let epoch = self.epoch;
         let led = |partition: i32| (partition, Leadership { leader: Some(leader(partition)), epoch });
-        let topic = Topic { id: [1; 16], partitions: (0..100).map(led).collect() };
+        let topic = Topic { id: [1; 16], partitions: Arc::new((0..100).map(led).collect()) };
         let broker = |id: i32| (id, Broker { address: Address::new("localhost", 1), rack: None });
         let topics = BTreeMap::from([(Arc::from("orders"), Ok(topic))]);
         let cluster = Cluster { brokers: (0..100).map(broker).collect(), topics, ..Cluster::default() };
@@ -416,6 +416,31 @@ fn a_position_inside_a_log_that_was_truncated_is_checked() {
         consumer.state.out_of_range(&key(0), 0, 20);
         assert_eq!(consumer.state.partitions[&key(0)].phase, phase);
     }
+}
+
+#[test]
+fn a_new_topic_is_requested_alone_and_postpones_no_other_refresh() {
+    let mut consumer = TestConsumer::new(1);
+    // Starts a topic, and returns the number of topics in the refresh. `meanwhile` runs before the answer.
+    let meet = |consumer: &mut TestConsumer, meanwhile: fn(&mut ConsumerState)| {
+        let key = Key { topic: "new".into(), partition: 0 };
+        consumer.state.start(&key, StartAt::Earliest, consumer.now);
+        let count = consumer.plan().steps.into_iter().find_map(|step| match step {
+            Step::Refresh(topics) => Some(topics.len()),
+            _ => None,
+        });
+        meanwhile(&mut consumer.state);
+        consumer.state.remove(&key);
+        consumer.led_by(|partition| partition);
+        count
+    };
+    let age = consumer.state.client.metadata_max_age;
+    for count in [1, 2, 1] {
+        consumer.later(age * 2 / 3);
+        assert_eq!(meet(&mut consumer, |_| {}), Some(count));
+    }
+    assert_eq!(meet(&mut consumer, ConsumerState::want_refresh), Some(1));
+    assert_eq!(meet(&mut consumer, |_| {}), Some(2));
 }
 
 #[test]
