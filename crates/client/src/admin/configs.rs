@@ -205,6 +205,21 @@ impl Admin {
         ask_all::<DescribeConfigs>(&self.kafka, &[], asked).await
     }
 
+    /// Like [`Admin::describe_configs`], but without synonyms, and without the settings that have their built-in default and are
+    /// not in `wanted`. It is for the mirror, and no part of the stable API.
+    ///
+    /// # Errors
+    /// The same.
+    #[doc(hidden)]
+    pub async fn describe_changed_configs(
+        &self,
+        resources: impl IntoIterator<Item = ConfigResource>,
+        wanted: &'static [&'static str],
+    ) -> Result<Vec<(ConfigResource, Result<ConfigDescription, Error>)>, Error> {
+        let asked = resources.into_iter().map(|resource| (resource, wanted)).collect();
+        ask_all::<ChangedConfigs>(&self.kafka, &[], asked).await
+    }
+
     /// The names and the broker's descriptions of these settings. It is for the command line, and no part of the stable API.
     ///
     /// # Errors
@@ -252,6 +267,50 @@ impl SplitRequest for Documentation {
             settings.filter_map(|it| Some((it.name.to_string(), it.documentation.as_ref()?.to_string())));
         Ok(part.iter().map(|(resource, _)| ((*resource).clone(), Ok(texts.clone().collect()))).collect())
     }
+}
+
+/// DescribeConfigs that drops most defaults before it converts the response.
+struct ChangedConfigs;
+
+impl SplitRequest for ChangedConfigs {
+    type Key = ConfigResource;
+    type Question = &'static [&'static str];
+    type Request = DescribeConfigsRequest;
+    type Answer = ConfigDescription;
+
+    const VERSION_MIN: i16 = SOURCES_FROM;
+
+    fn broker(cluster: &Cluster, resource: &ConfigResource, failures: u32) -> Result<i32, Error> {
+        resource.asked_of(cluster, failures)
+    }
+
+    fn request(part: &[(&ConfigResource, &Self::Question)]) -> DescribeConfigsRequest {
+        DescribeConfigsRequest { include_synonyms: false, ..DescribeConfigs::request(&without_names(part)) }
+    }
+
+    fn name(resource: &ConfigResource) -> String {
+        resource.name()
+    }
+
+    fn answers(
+        mut response: DescribeConfigsResponse,
+        part: &[(&ConfigResource, &Self::Question)],
+    ) -> Result<Answers<Self>, Error> {
+        // All resources of a call have the same question.
+        let is_wanted = |name: &str| part.first().is_some_and(|(_, wanted)| wanted.contains(&name));
+        for told in &mut response.results {
+            told.configs.retain(|it| {
+                ConfigSource::numbered(it.config_source) != ConfigSource::DefaultConfig || is_wanted(&it.name)
+            });
+        }
+        DescribeConfigs::answers(response, &without_names(part))
+    }
+}
+
+/// The same resources, with the question for all their settings.
+fn without_names<'a, Q>(part: &[(&'a ConfigResource, Q)]) -> Vec<(&'a ConfigResource, &'static Vec<Str>)> {
+    static ALL: Vec<Str> = Vec::new();
+    part.iter().map(|(resource, _)| (*resource, &ALL)).collect()
 }
 
 struct DescribeConfigs;

@@ -101,6 +101,7 @@ impl ConsumerState {
         let alone = self.next_alone(source, &wanted);
         if let Some(alone) = &alone {
             wanted.retain(|key, _| key == alone);
+            order.retain(|(_, key)| key == alone);
         }
         if wanted.is_empty() {
             return None;
@@ -108,7 +109,7 @@ impl ConsumerState {
         // The partition that had records most recently goes last. So each partition is first at some time,
         // and the first one gets a whole batch even if it is large.
         order.sort();
-        let order = order.into_iter().map(|(_, key)| key).filter(|key| wanted.contains_key(key)).collect();
+        let order = order.into_iter().map(|(_, key)| key).collect();
         let has_ids = wanted.values().all(|want| want.topic_id != NO_ID);
         let version = if has_ids { version } else { version.min(BY_ID_FROM - 1) };
         let by_id = version >= BY_ID_FROM;

@@ -64,6 +64,10 @@ impl Session {
             *self = Self { id: 0, epoch: NEW_SESSION, by_id, told: wanted.clone() };
             return ask;
         }
+        // An idle consumer repeats its request, and needs no look-up for each partition.
+        if self.told == *wanted {
+            return Ask { session_id: self.id, session_epoch: self.epoch, ..Ask::default() };
+        }
         let is_told = |key: &Key| match (wanted.get(key), self.told.get(key)) {
             (Some(wanted), Some(told)) => wanted.is_told_by(told),
             _ => false,

@@ -232,24 +232,26 @@ impl Rounds<'_> {
     async fn lag(&self, progresses: &mut Progresses) -> Result<(Option<i64>, Option<Partition>)> {
         let partitions = Vec::from_iter(progresses.keys().cloned());
         let ends = read::offsets(&self.mirror.source, &partitions, Edge::End).await.map_err(in_source)?;
-        let stables =
-            read::offsets(&self.mirror.source, &partitions, Edge::Stable).await.map_err(in_source)?;
         self.follow_gaps(progresses, &partitions, &ends).await?;
         let mut lag = Some(0_i64);
+        let mut behind = Vec::new();
+        for ((partition, progress), end) in progresses.iter().zip(ends) {
+            let end = self.mirror.notes.check(end.map_err(in_source));
+            lag = lag.zip(end).map(|(sum, end)| sum.saturating_add(progress.lag(end)));
+            behind.extend(end.filter(|end| progress.position() < *end).map(|_| partition.clone()));
+        }
+        let stables = read::offsets(&self.mirror.source, &behind, Edge::Stable).await.map_err(in_source)?;
         let mut held_back = None;
-        for ((partition, progress), (end, stable)) in progresses.iter().zip(ends.into_iter().zip(stables)) {
-            if let Some((end, stable)) =
-                self.mirror.notes.check(end.and_then(|end| Ok((end, stable?))).map_err(in_source))
-            {
-                lag = lag.map(|sum| sum.saturating_add(progress.lag(end)));
-                if stable < end && progress.position() >= stable {
+        for (partition, stable) in behind.into_iter().zip(stables) {
+            match self.mirror.notes.check(stable.map_err(in_source)) {
+                Some(stable) if progresses[&partition].position() >= stable => {
                     held_back.get_or_insert(partition);
                 }
-            } else {
-                lag = None;
+                Some(_) => {}
+                None => lag = None,
             }
         }
-        Ok((lag, held_back.cloned()))
+        Ok((lag, held_back))
     }
 
     /// A restore of the source gives the consumer no error, so each round asks for the gaps. `partitions` are the keys of `progresses`.

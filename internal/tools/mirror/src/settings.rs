@@ -63,7 +63,8 @@ impl Reader {
     /// The settings of these topics, in their order.
     pub async fn read(&mut self, mirror: &Mirror, topics: &[&str]) -> Result<Vec<Result<Rc<Settings>>>> {
         let resources = Vec::from_iter(topics.iter().copied().map(ConfigResource::topic));
-        let described = mirror.source.admin().describe_configs(resources).await.map_err(in_source)?;
+        let described =
+            mirror.source.admin().describe_changed_configs(resources, &ESSENTIAL).await.map_err(in_source)?;
         for (topic, (_, settings)) in topics.iter().zip(&described) {
             settings.iter().for_each(|it| left_behind::warn_of_topic(mirror, topic, it));
         }
