@@ -7,7 +7,7 @@ use std::{
     path::Path,
 };
 
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::{Connection, OpenFlags, config::DbConfig};
 
 /// Creates an empty database, and removes its name at once. Its file thus ends with the connection or the process.
 pub fn create(path: &Path) -> io::Result<Connection> {
@@ -17,6 +17,8 @@ pub fn create(path: &Path) -> io::Result<Connection> {
     fs::remove_file(path)?;
     let sql = sql.map_err(io::Error::other)?;
     sql.set_prepared_statement_cache_capacity(32);
+    // Otherwise SQLite plans for the bound value of a `LIMIT ?`, and so compiles a cached statement again for each use.
+    sql.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true).map_err(io::Error::other)?;
     sql.execute_batch(
         "PRAGMA journal_mode = OFF;
          PRAGMA synchronous = OFF;

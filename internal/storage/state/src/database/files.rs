@@ -13,7 +13,7 @@ use std::{
 
 use ottla_storage_files::disk::{RealDisk, unless_missing};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
-use rusqlite::{Connection, OpenFlags};
+use rusqlite::{Connection, OpenFlags, config::DbConfig};
 
 use super::{beside, error::StateError, pages::vfs};
 
@@ -43,6 +43,9 @@ pub(super) fn connect(name: &Path, path: &Path, flags: OpenFlags) -> Result<Conn
     let db = connection.map_err(|error| StateError::of(path, &error))?;
     db.busy_timeout(BUSY_TIMEOUT).map_err(|error| StateError::of(path, &error))?;
     db.set_prepared_statement_cache_capacity(STATEMENTS);
+    // Otherwise SQLite plans for the bound value of a `LIMIT ?`, and so compiles a cached statement again for each use.
+    db.set_db_config(DbConfig::SQLITE_DBCONFIG_ENABLE_QPSG, true)
+        .map_err(|error| StateError::of(path, &error))?;
     Ok(db)
 }
 
@@ -108,7 +111,21 @@ pub(super) fn uri(path: &Path, parameter: &str) -> PathBuf {
 mod tests {
     use std::ffi::OsStr;
 
+    use rusqlite::StatementStatus;
+
     use super::*;
+
+    #[test]
+    fn a_statement_with_a_bound_limit_is_compiled_once() {
+        let name = Path::new(":memory:");
+        let db = connect(name, name, OpenFlags::SQLITE_OPEN_READ_WRITE).unwrap();
+        db.execute_batch("CREATE TABLE t (x); INSERT INTO t VALUES (1), (2), (3)").unwrap();
+        for limit in [1_u8, 2, 2] {
+            let mut select = db.prepare_cached("SELECT x FROM t LIMIT ?1").unwrap();
+            assert_eq!(select.query_map([limit], |_| Ok(())).unwrap().count(), usize::from(limit));
+            assert_eq!(select.get_status(StatementStatus::RePrepare), 0);
+        }
+    }
 
     #[test]
     fn any_path_fits_into_a_uri() {
