@@ -116,8 +116,16 @@ pub(crate) fn parse_json<'a, T: Deserialize<'a>>(body: &'a [u8]) -> Result<T, Er
         return Err(Error::invalid("the body is not UTF-8; it may be UTF-16"));
     }
     let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
-    serde_json::from_slice(body)
-        .map_err(|error| Error::invalid(format!("the body is not the expected JSON in UTF-8: {error}")))
+    serde_json::from_slice(body).map_err(|error| unexpected_json(&error))
+}
+
+/// Reads a value within a body that [`parse_json`] has accepted. It does not check the UTF-8 again.
+pub(crate) fn parse_part<'a, T: Deserialize<'a>>(json: &'a str) -> Result<T, Error> {
+    serde_json::from_str(json).map_err(|error| unexpected_json(&error))
+}
+
+fn unexpected_json(error: &serde_json::Error) -> Error {
+    Error::invalid(format!("the body is not the expected JSON in UTF-8: {error}"))
 }
 
 /// The parameters in a URL. An empty one counts as missing.

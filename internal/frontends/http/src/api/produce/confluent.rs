@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     reply::{Error, Reply},
-    request::parse_json,
+    request::parse_part,
 };
 
 const ANSWER: &str = "application/vnd.kafka.v2+json";
@@ -76,11 +76,11 @@ pub(super) fn refusal(Error { status, message, .. }: Error) -> Reply {
 }
 
 fn binary(json: &str) -> Result<Vec<u8>, Error> {
-    from_base64(&parse_json::<String>(json.as_bytes())?)
+    from_base64(&parse_part::<String>(json)?)
 }
 
 fn parse(json: &RawValue, decode_key: Decode, decode_value: Decode) -> Result<Input<'_>, Error> {
-    let Record { partition, key, value } = parse_json(json.get().as_bytes())?;
+    let Record { partition, key, value } = parse_part(json.get())?;
     let bytes = |json: Option<&RawValue>, decode: Decode| json.map(|it| decode(it.get())).transpose();
     Ok(Input {
         partition,

@@ -18,7 +18,7 @@ use super::{
     input::{Input, Unencoded, in_record},
     memory::{RequestMemory, too_large},
 };
-use crate::{reply::Error, request::parse_json};
+use crate::{reply::Error, request::parse_part};
 
 /// How many schemas a request may use. In a cluster, each takes a query.
 const SCHEMAS_MAX: usize = 256;
@@ -130,7 +130,7 @@ impl<'a> Encoder<'a> {
         let writer = self.writers.get(&(part, subject, version));
         let writer = writer.ok_or_else(|| Error::invalid("a record with JSON must be an object"))?;
         let json: Cow<'_, str> =
-            if is_text { Cow::Owned(parse_json(json.get().as_bytes())?) } else { json.get().into() };
+            if is_text { Cow::Owned(parse_part(json.get())?) } else { json.get().into() };
         let start = self.broker.clock().monotonic();
         let bytes = writer.write(&json, message.as_deref()).map_err(Error::invalid)?;
         let left = self.time_left.checked_sub(self.broker.clock().monotonic() - start);

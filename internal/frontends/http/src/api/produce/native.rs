@@ -12,7 +12,7 @@ use super::{
 };
 use crate::{
     reply::{Error, Reply},
-    request::parse_json,
+    request::parse_part,
 };
 
 /// The most headers of a record. Each takes far more memory than its shortest JSON.
@@ -49,7 +49,7 @@ enum Data {
 }
 
 pub(super) fn parse(json: &RawValue) -> Result<Input<'_>, Error> {
-    let Record { partition, key, value, headers } = parse_json(json.get().as_bytes())?;
+    let Record { partition, key, value, headers } = parse_part(json.get())?;
     let headers = headers
         .into_iter()
         .map(|it| Ok((it.name, it.value.map(header).transpose()?)))
@@ -108,8 +108,8 @@ fn header(json: &RawValue) -> Result<Vec<u8>, Error> {
 
 /// `None` if it is neither text nor Base64.
 fn bytes(json: &RawValue) -> Result<Option<Vec<u8>>, Error> {
-    let json = json.get().as_bytes();
-    match if json.starts_with(b"\"") { parse_json(json).map(Data::Text) } else { parse_json(json) } {
+    let json = json.get();
+    match if json.starts_with('"') { parse_part(json).map(Data::Text) } else { parse_part(json) } {
         Ok(Data::Text(text)) => Ok(Some(text.into())),
         Ok(Data::Base64(text)) => from_base64(&text).map(Some),
         Err(_) => Ok(None),
