@@ -42,6 +42,8 @@ pub(crate) struct ConsumerConfig {
     pub(crate) fetch_max_bytes: usize,
     /// How long a broker waits for `fetch_min_bytes`.
     pub(crate) fetch_max_wait: Duration,
+    /// Whether a repeated fetch of many partitions may wait longer than `fetch_max_wait`.
+    pub(crate) waits_longer_when_idle: bool,
     /// Maximum bytes of records per partition in one response, except that a larger first batch is still
     /// returned. At most 2^31 - 1.
     pub(crate) max_partition_fetch_bytes: usize,
@@ -63,6 +65,7 @@ impl Default for ConsumerConfig {
             fetch_min_bytes: 1,
             fetch_max_bytes: 8 << 20,
             fetch_max_wait: Duration::from_millis(500),
+            waits_longer_when_idle: false,
             max_partition_fetch_bytes: 1 << 20,
             max_batch_records: i32::MAX,
             offset_reset: OffsetReset::None,

@@ -54,6 +54,14 @@ impl ConsumerBuilder {
         self
     }
 
+    /// Lets an idle fetch of many partitions wait up to four times as long. Records still end the wait, but a new assignment
+    /// does not. It is for the mirror, and no part of the stable API.
+    #[doc(hidden)]
+    pub fn wait_longer_when_idle(mut self) -> Self {
+        self.config.waits_longer_when_idle = true;
+        self
+    }
+
     /// The maximum bytes of records per partition in one response (`max.partition.fetch.bytes`). A larger
     /// first batch is still returned. From 1 to 2^31 - 1. While this much data of a partition waits to be
     /// read, no more is fetched. Default: 1 MiB.

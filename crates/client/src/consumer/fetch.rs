@@ -39,6 +39,9 @@ const FRAMING: usize = 64 << 10;
 const FRAMING_OF_PARTITION: usize = 512;
 /// The maximum size of the list of aborted transactions.
 const ABORTED_MAX: usize = 1 << 20;
+/// An idle fetch that may wait longer takes `fetch_max_wait` once for this many partitions, up to [`IDLE_WAITS_MAX`] times.
+const PARTITIONS_PER_IDLE_WAIT: usize = 500;
+const IDLE_WAITS_MAX: usize = 4;
 
 /// A Fetch request, and what is needed to interpret the response.
 #[derive(Debug)]
@@ -122,11 +125,23 @@ impl ConsumerState {
             None if some_are_full => Duration::ZERO,
             // Other fetches wait for the memory that this one has reserved.
             None if self.is_short_of_space => self.quiet().min(self.config.fetch_max_wait),
+            None if ask.named.is_empty() && ask.forgotten.is_empty() => self.idle_wait(wanted.len()),
             None => self.config.fetch_max_wait,
             Some(_) => Duration::ZERO,
         };
         let request = self.request(ask, &wanted, by_id, max_wait, into);
         Some(Asked { request, version, wanted, is_alone: alone.is_some(), some_are_full })
+    }
+
+    /// The wait of a fetch that repeats the last one. Both sides pay for each of its partitions.
+    fn idle_wait(&self, partitions: usize) -> Duration {
+        let wait = self.config.fetch_max_wait;
+        // With a higher minimum, records would wait too.
+        if !self.config.waits_longer_when_idle || self.config.fetch_min_bytes > 1 {
+            return wait;
+        }
+        let waits = (partitions / PARTITIONS_PER_IDLE_WAIT).min(IDLE_WAITS_MAX) as u32;
+        (wait * waits).min(self.client.request_timeout / 2).max(wait)
     }
 
     fn next_alone(&mut self, source: i32, wanted: &BTreeMap<Key, Want>) -> Option<Key> {
