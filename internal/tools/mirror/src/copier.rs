@@ -77,7 +77,7 @@ pub struct Assignment {
 
 /// Copies until the sender of the assignments is dropped.
 pub async fn run(mirror: &Mirror, copied: &Copied, mut assignments: mpsc::Receiver<Assignment>) -> Result {
-    let consumer = mirror.source.consumer().build()?;
+    let consumer = mirror.source.consumer().wait_longer_when_idle().build()?;
     let mut copier = Copier {
         mirror,
         copied,

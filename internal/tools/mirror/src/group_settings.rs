@@ -18,7 +18,7 @@ const DEAD_LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
 pub type OwnSettings = BTreeMap<String, String>;
 
 /// The settings that each group had in the source when they were last copied.
-#[derive(Default)]
+#[derive(Default, Hash)]
 pub struct CopiedSettings(BTreeMap<String, OwnSettings>);
 
 impl CopiedSettings {

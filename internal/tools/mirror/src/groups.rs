@@ -2,7 +2,11 @@
 //!
 //! A group may have moved to the target already, and its offsets there must then stay. [`decide`] has the rules.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::BTreeMap,
+    hash::{Hash, Hasher},
+    ops::Range,
+};
 
 use futures_util::{StreamExt, stream};
 use ottla_cli_shared::{
@@ -48,6 +52,12 @@ pub enum Occasion {
 /// For each partition of a group: its last copied commit, and the offset that this means in the target.
 #[derive(Default)]
 pub struct CopiedOffsets(BTreeMap<Partition, (Commit, i64)>);
+
+impl Hash for CopiedOffsets {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.0.iter().for_each(|(partition, (commit, _))| (partition, commit.offset).hash(hasher));
+    }
+}
 
 /// The selected groups that have offsets in these partitions, with those offsets.
 pub async fn find(

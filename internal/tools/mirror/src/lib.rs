@@ -3,6 +3,7 @@
 //! | module | job |
 //! |---|---|
 //! | `run`, `switch` | the commands |
+//! | `rest` | when an idle mirror skips rounds |
 //! | `mirror`, `topic`, `partition` | the types that the other modules share |
 //! | `selection`, `topics`, `settings` | which topics are copied, and how they look in the target |
 //! | `progress`, `offset_map`, `compare`, `strangers`, `conflicts` | how far a partition is copied, and whether it is a copy |
@@ -36,6 +37,7 @@ mod permissions;
 mod progress;
 mod read;
 mod report;
+mod rest;
 mod run;
 mod selection;
 mod settings;

@@ -44,6 +44,8 @@ pub struct CopiedAcls {
     followed: BTreeSet<Acl>,
     /// How the clusters treat resources without ACLs. The mirror asks only once.
     unnamed: Option<Unnamed>,
+    /// The number of calls that had something to do.
+    pub changes: u64,
 }
 
 /// The permissions of the source.
@@ -90,6 +92,7 @@ impl CopiedAcls {
             return Ok(Outcome::Copied);
         }
         self.settled = None;
+        self.changes += 1;
         let outcome = self.change(mirror, &of_source, &wanted).await?;
         self.settled = matches!(outcome, Outcome::Copied).then_some(wanted);
         Ok(match outcome {
@@ -192,8 +195,8 @@ impl CopiedAcls {
     }
 }
 
-/// Warns if the target lacks ACLs of the source.
-pub async fn count_missing_acls(mirror: &Mirror, topics: &Topics) -> Result {
+/// Warns if the target lacks ACLs of the source. It fails instead while a resting mirror `may_bring` them.
+pub async fn count_missing_acls(mirror: &Mirror, topics: &Topics, may_bring: bool) -> Result {
     let SourceAcls::Listed(of_source) = source_acls(mirror).await? else { return Ok(()) };
     let wanted = CopiedAcls::default().wanted(mirror, &of_source, topics, topics);
     if wanted.is_empty() {
@@ -202,6 +205,9 @@ pub async fn count_missing_acls(mirror: &Mirror, topics: &Topics) -> Result {
     let current = mirror.target.admin().describe_acls(AclFilter::all()).await;
     match current.map(|it| wanted.difference(&BTreeSet::from_iter(it)).count()) {
         Ok(0) => {}
+        Ok(_) if may_bring => {
+            return Err(Failure::new(Exit::NeedsAttention, "the mirror has not copied all ACLs yet"));
+        }
         Ok(count) => mirror.notes.warn(format!("the target lacks {count} of the source's ACLs")),
         Err(error) if has_no_acls(&error) => mirror.notes.warn(UNCHECKED.into()),
         Err(error) => mirror.notes.warn(format!("ACLs are not compared: target: {error}")),

@@ -15,7 +15,7 @@ use ottla_cli_shared::{
 };
 use tokio::{
     sync::{mpsc, oneshot},
-    time::sleep,
+    time::{sleep, timeout},
 };
 
 use crate::{
@@ -30,6 +30,7 @@ use crate::{
     progress,
     read::{self, Edge},
     report::{Reporter, Summary},
+    rest::{PAUSE_MIN, Rest, Watch},
     settings, switch,
     topic::{Topic, Topics},
     topics, transactions,
@@ -37,8 +38,9 @@ use crate::{
 
 /// The pause between rounds is this many times as long as a round, so that large clusters are asked less often.
 const PAUSE_FACTOR: u32 = 5;
-const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(30);
+/// How long a mirror that is stopped in a rest tries to copy the changes that it has not seen.
+const LAST_ROUNDS_MAX: Duration = Duration::from_secs(5);
 
 /// The flags.
 #[derive(Debug, clap::Args)]
@@ -73,7 +75,7 @@ pub async fn run(mirror: &Mirror, flags: &Flags, format: Format) -> Result {
     transactions::warn_in_advance(mirror).await;
     let copied = Copied::default();
     let (assignments, receiver) = mpsc::channel(1);
-    let rounds = Rounds {
+    let mut rounds = Rounds {
         mirror,
         flags,
         copied: &copied,
@@ -83,13 +85,21 @@ pub async fn run(mirror: &Mirror, flags: &Flags, format: Format) -> Result {
         acls: CopiedAcls::default(),
         groups: BTreeMap::new(),
         share_settings: CopiedSettings::default(),
+        has_skipped: false,
     };
     // The copier finishes its write and saves its progress, however the rounds end.
-    let rounds = async {
+    let rounds = async move {
         tokio::select! {
-            result = rounds.repeat(Reporter::new(format)) => result,
-            () = interrupt.arrived() => if flags.until_equal { Err(Failure::new(Exit::Interrupted, "")) } else { Ok(()) },
+            result = rounds.repeat(Reporter::new(format)) => return result,
+            () = interrupt.arrived() => {}
         }
+        if flags.until_equal {
+            return Err(Failure::new(Exit::Interrupted, ""));
+        }
+        if timeout(LAST_ROUNDS_MAX, rounds.catch_up()).await.is_err() {
+            mirror.notes.warn("the target may lack the latest changes; see `ottla mirror status`".into());
+        }
+        Ok(())
     };
     let (copying, rounds) = tokio::join!(copier::run(mirror, &copied, receiver), rounds);
     copying.and(rounds)
@@ -106,11 +116,14 @@ struct Rounds<'a> {
     acls: CopiedAcls,
     groups: BTreeMap<String, CopiedOffsets>,
     share_settings: CopiedSettings,
+    /// Whether a rest has skipped a round, and no round has ended since.
+    has_skipped: bool,
 }
 
 impl Rounds<'_> {
-    async fn repeat(mut self, mut reporter: Reporter) -> Result {
+    async fn repeat(&mut self, mut reporter: Reporter) -> Result {
         let notes = &self.mirror.notes;
+        let mut rest = Rest::default();
         let mut last_length = Duration::ZERO;
         let mut last_reason = String::new();
         while !self.assignments.is_closed() {
@@ -142,10 +155,50 @@ impl Rounds<'_> {
             }
             // A single long round has waited for a cluster. That says nothing about its size.
             let length = if summary.problems == 0 { start.elapsed() } else { Duration::ZERO };
-            sleep((length.min(last_length) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+            let pause = (length.min(last_length) * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
             last_length = length;
+            self.has_skipped = false;
+            let state =
+                (&self.ready, &self.groups, &self.share_settings, self.acls.changes, self.copied.bytes.get());
+            let objects = summary.topics + summary.partitions + summary.groups;
+            let length = rest.after(summary.is_caught_up().then_some(state), objects, pause);
+            self.wait(length, pause).await;
         }
         Ok(())
+    }
+
+    /// Waits for `length`. After each `pause`, it looks for a reason to begin the next round at once.
+    async fn wait(&mut self, length: Duration, pause: Duration) {
+        let end = Instant::now() + length;
+        let watch = (length > pause).then(|| Watch::new(self.mirror, self.copied, &self.ready));
+        sleep(pause).await;
+        let Some(watch) = watch else { return };
+        while Instant::now() < end && !self.assignments.is_closed() {
+            self.has_skipped = true;
+            if !watch.is_calm().await {
+                return;
+            }
+            sleep(pause.min(end.saturating_duration_since(Instant::now()))).await;
+        }
+    }
+
+    /// Copies what has changed during a rest, with the records of new partitions.
+    async fn catch_up(&mut self) {
+        if !self.has_skipped {
+            return;
+        }
+        // The stop may have cut a round short. Its assignment must be in effect, or a partition would start twice.
+        self.assign(Progresses::new()).await;
+        loop {
+            let summary = self.mirror.notes.check(self.round().await).unwrap_or_default();
+            if let Some(refusal) = summary.refusal {
+                return self.mirror.notes.problem(&refusal.message);
+            }
+            if summary.lag == Some(0) {
+                return;
+            }
+            sleep(PAUSE_MIN).await;
+        }
     }
 
     async fn round(&mut self) -> Result<Summary> {
@@ -221,11 +274,15 @@ impl Rounds<'_> {
             }));
         }
         let found = progress::find(self.mirror, &self.ready, &stopped).await?;
+        self.assign(found).await;
+        Ok(())
+    }
+
+    async fn assign(&self, found: Progresses) {
         let (_done, done) = oneshot::channel();
         // If the copier has ended, it reports why.
         let _ = self.assignments.send(Assignment { topics: self.ready.clone(), found, _done }).await;
         let _ = done.await;
-        Ok(())
     }
 
     /// The sum of the lags unless an end is unknown, and the first partition that an open transaction holds back.

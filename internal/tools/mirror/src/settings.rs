@@ -85,6 +85,19 @@ impl Reader {
     }
 }
 
+/// Whether the source still has the known values of the [`ESSENTIAL`] settings.
+pub async fn have_same_essentials(mirror: &Mirror, topics: &[&Topic]) -> Result<bool> {
+    let resources = Vec::from_iter(topics.iter().map(|it| ConfigResource::topic(&*it.source.name)));
+    let described = mirror.source.admin().describe_named_configs(resources, &ESSENTIAL).await?;
+    Ok(topics.iter().zip(described).all(|(topic, (_, now))| {
+        now.is_ok_and(|now| {
+            ESSENTIAL
+                .iter()
+                .all(|name| now.get(name).and_then(|it| it.value.as_deref()) == topic.settings.value(name))
+        })
+    }))
+}
+
 /// Whether a setting has a value that is not empty.
 pub fn is_set(settings: &ConfigDescription, name: &str) -> bool {
     settings.get(name).and_then(|it| it.value.as_deref()).is_some_and(|it| !it.is_empty())
@@ -132,6 +145,10 @@ async fn change(
     let mut changes = Vec::from_iter(removed.map(|name| (&**name, None)));
     for (name, (value, is_own)) in &topic.settings.copied {
         let interim = WHILE_COPYING.iter().find(|it| it.0 == name && is_relaxed);
+        // A switch may have set the final value since the last round.
+        if interim.is_some() && before.is_some_and(|it| it.value(name) == Some(&**value)) {
+            continue;
+        }
         let value = interim.map_or(&**value, |it| it.1);
         match current.get(name) {
             // Old records may exceed today's limit.

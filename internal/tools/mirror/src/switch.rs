@@ -23,7 +23,7 @@ use crate::{
     partition::{Progress, Progresses},
     permissions, progress,
     read::{self, Edge},
-    settings,
+    rest, settings,
     topic::Topics,
     topics, transactions,
 };
@@ -190,7 +190,10 @@ async fn try_all(
     if start.saturating_duration_since(*since) < quiet_for {
         return Err(not_yet(format!("the source must stay unchanged for {quiet_for:?}")));
     }
-    permissions::count_missing_acls(mirror, &topics).await?;
+    let rest = rest::longest(topics.len() + progresses.len() + groups.len());
+    // The round after the rest needs some time too.
+    let may_rest = rest > rest::PAUSE_MIN && start.saturating_duration_since(*since) < rest * 4 / 3;
+    permissions::count_missing_acls(mirror, &topics, may_rest).await?;
     if let Some(refusal) = left_behind::missing_schemas(mirror) {
         return Ok(Some(refusal));
     }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 use ottla_cli_shared::lookup::Partition;
 
 /// The settings of a topic of the source.
-#[derive(Eq, Ord, PartialEq, PartialOrd)]
+#[derive(Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Settings {
     /// The settings to copy, each with its value and whether the topic sets it itself.
     pub(crate) copied: BTreeMap<String, (String, bool)>,
@@ -13,8 +13,12 @@ pub struct Settings {
 }
 
 impl Settings {
+    pub fn value(&self, name: &str) -> Option<&str> {
+        self.copied.get(name).map(|(value, _)| &**value)
+    }
+
     pub fn cleanup_policy(&self) -> &str {
-        self.copied.get("cleanup.policy").map_or("delete", |(value, _)| value)
+        self.value("cleanup.policy").unwrap_or("delete")
     }
 
     pub fn is_compacted(&self) -> bool {
@@ -22,7 +26,7 @@ impl Settings {
     }
 
     pub fn batch_bytes_max(&self) -> usize {
-        self.copied.get("max.message.bytes").and_then(|(value, _)| value.parse().ok()).unwrap_or(1_000_000)
+        self.value("max.message.bytes").and_then(|value| value.parse().ok()).unwrap_or(1_000_000)
     }
 }
 
@@ -30,6 +34,7 @@ impl Settings {
 pub type Topics = BTreeMap<Arc<str>, Rc<Topic>>;
 
 /// A topic of the source, and its copy.
+#[derive(Hash)]
 pub struct Topic {
     pub source: Side,
     pub target: Side,
@@ -38,6 +43,7 @@ pub struct Topic {
 }
 
 /// A topic in one cluster.
+#[derive(Hash, PartialEq)]
 pub struct Side {
     pub name: Arc<str>,
     /// `None` before Kafka 2.8.
