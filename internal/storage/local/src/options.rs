@@ -44,7 +44,7 @@ pub struct Options {
     pub arena_bytes: usize,
     /// About how much memory the host has for its page cache.
     pub page_cache_bytes: usize,
-    /// Segments are written through the page cache until it has this many bytes that no consumer has read. At most a quarter of
+    /// Records are written through the page cache until it has this many bytes that no consumer has read. At most a quarter of
     /// `page_cache_bytes` counts.
     pub unread_cached_bytes: usize,
     /// The maximum length of the write-ahead log in bytes. `None`: 5 % of the file system, at least 32 MiB
@@ -106,7 +106,7 @@ impl Default for Options {
             sorting,
             arena_bytes: 96 << 20,
             page_cache_bytes: usize::MAX,
-            unread_cached_bytes: 1 << 30,
+            unread_cached_bytes: usize::MAX,
             wal_max: None,
             wal_file_bytes: if sorting.seals_all() { FILE_LEN / 32 } else { FILE_LEN },
             checkpoint_interval: Duration::from_secs(1),

@@ -298,7 +298,8 @@ impl Checkpointer {
         self.ring.free_before(sequence);
         self.remove_released_files();
         self.deleted_logs.release(sequence);
-        self.schedule.complete(sequence, self.clock.monotonic(), self.writer.changed_logs);
+        let is_limited = self.files.scheduler.is_limited();
+        self.schedule.complete(sequence, self.clock.monotonic(), self.writer.changed_logs, is_limited);
         Ok(())
     }
 }

@@ -21,6 +21,8 @@ pub(crate) struct CheckpointSchedule {
     last: Duration,
     /// How many logs the last checkpoint found changed.
     changed_logs: u64,
+    /// Whether the disk had known limits then. A checkpoint takes longer on such a disk.
+    is_limited: bool,
     /// No checkpoint is due before this time, unless the ring needs one.
     earliest: Duration,
     /// The time of the last checkpoint if it found the disk full.
@@ -40,10 +42,11 @@ impl CheckpointSchedule {
         let bytes = (files * self.wal_file_bytes).min(pressure.max_bytes / 4).max(2 * self.wal_file_bytes);
         let due = pressure.live_bytes > bytes && now >= self.earliest;
         // A large ring must not fill up while the checkpoint is being written.
-        let is_half_full = pressure.live_bytes > (pressure.max_bytes / 2).max(32 * self.wal_file_bytes);
+        let part = if self.is_limited { 4 } else { 2 };
+        let is_filling = pressure.live_bytes > (pressure.max_bytes / part).max(32 * self.wal_file_bytes);
         // On a full disk, retention frees space only after it has written a new log start to the WAL. That
         // may need one of the older files.
-        let is_wanted = due || is_half_full || at_limit || pressure.older_wanted || pressure.disk_full;
+        let is_wanted = due || is_filling || at_limit || pressure.older_wanted || pressure.disk_full;
         let frees_files = pressure.live_files > 1 && is_wanted;
         if releases_logs || frees_files {
             self.request(pressure.active);
@@ -85,12 +88,14 @@ impl CheckpointSchedule {
         self.found_full = is_full.then_some(now);
     }
 
-    /// Records that a checkpoint for `sequence` was complete at `now`. Each changed log costs a few writes, so the pause
-    /// grows by one interval for each thousand.
-    pub(super) fn complete(&mut self, sequence: u64, now: Duration, changed_logs: usize) {
+    /// Records that a checkpoint for `sequence` was complete at `now`. Each changed log costs several operations, so the pause
+    /// grows with their number, and faster if the disk `is_limited`.
+    pub(super) fn complete(&mut self, sequence: u64, now: Duration, changed_logs: usize, is_limited: bool) {
         self.last = now;
         self.changed_logs = changed_logs as u64;
+        self.is_limited = is_limited;
         self.target.take_if(|target| *target <= sequence);
-        self.earliest = now + self.interval * (changed_logs / 1000).clamp(1, 60) as u32;
+        let logs_per_interval = if is_limited { 16 } else { 1000 };
+        self.earliest = now + self.interval * (changed_logs / logs_per_interval).clamp(1, 60) as u32;
     }
 }

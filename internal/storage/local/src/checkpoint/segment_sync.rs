@@ -7,7 +7,7 @@ use ottla_storage::DiskFile;
 use ottla_storage_files::{disk::unless_missing, segment::Part};
 
 use crate::{
-    schedule::{Job, OPERATION, Urgency},
+    schedule::{Cost, Job, Urgency},
     segment::SegmentFiles,
     work_queues::Dirty,
 };
@@ -16,8 +16,10 @@ use crate::{
 const SINGLE_SYNCS: usize = 16;
 /// A paced checkpoint syncs up to this many one by one. A sync of the file system is a burst, and includes the data of other programs.
 const PACED_SINGLE_SYNCS: usize = 1024;
-/// The cost of a sync: it writes metadata, and flushes the disk's cache.
-const SYNC: usize = 2 * OPERATION;
+/// The average cost of writing back one of a segment's three files. Usually only the indexes have unwritten pages.
+const WRITE_BACK: Cost = Cost::short(2.0 / 3.0);
+/// The same for the sync afterwards. Each flushes the disk's cache, but the files share a block of metadata.
+const LATER_SYNC: Cost = Cost::short(4.0 / 3.0);
 
 impl Dirty {
     /// Makes the marked files and directories durable, before producers have used up the `headroom`.
@@ -36,15 +38,16 @@ impl Dirty {
         if count > SINGLE_SYNCS {
             let file_count = self.segments.len() * Part::ALWAYS.len();
             let syncs = if count <= PACED_SINGLE_SYNCS { file_count + self.dirs.len() } else { 0 };
-            let mut job = files.scheduler.job(file_count * OPERATION + syncs * SYNC, headroom);
+            let mut job =
+                files.scheduler.job(WRITE_BACK * file_count as f64 + LATER_SYNC * syncs as f64, headroom);
             self.write_back(files, &mut job);
-            let is_synced = syncs > 0 && self.sync_singly(files, &mut || job.pace(SYNC))?;
+            let is_synced = syncs > 0 && self.sync_singly(files, &mut || job.pace(LATER_SYNC))?;
             if is_synced || self.sync_file_system(files)? {
                 return Ok(());
             }
         }
         let mut pace = || {
-            files.scheduler.pace(SYNC, Urgency::AWAITED);
+            files.scheduler.pace(Cost::SYNC, Urgency::AWAITED);
             true
         };
         self.sync_singly(files, &mut pace).map(drop)
@@ -52,7 +55,7 @@ impl Dirty {
 
     /// Writes the cached pages of the files while that is paced. One commit of the file system's journal then serves all their syncs.
     fn write_back(&self, files: &SegmentFiles, job: &mut Job<'_>) {
-        for (log, file) in self.open(files, &Part::ALWAYS).flatten().take_while(|_| job.pace(OPERATION)) {
+        for (log, file) in self.open(files, &Part::ALWAYS).flatten().take_while(|_| job.pace(WRITE_BACK)) {
             for write in [<dyn DiskFile>::start_writeback, <dyn DiskFile>::wait_writeback] {
                 // The check after the sync reports a failure.
                 let _ = files.writeback().run(log, || write(file.as_ref(), 0, u32::MAX.into()));

@@ -16,6 +16,8 @@ use super::arrivals::Arrivals;
 
 /// The time between two spaced commits.
 const INTERVAL: Duration = Duration::from_micros(600);
+/// A disk with few operations lengthens that time by at most this.
+const EXTRA_MAX: Duration = Duration::from_micros(1400);
 /// After a quiet time, this many commits need no pause.
 const BURST: u32 = 16;
 /// Spacing ends when requests have not overlapped for this many commits.
@@ -29,6 +31,8 @@ const UNSPACED_COMMITS: u32 = 1024;
 pub(crate) struct Spacing {
     /// When the next commit may begin in any case.
     due: Duration,
+    /// How much longer than [`INTERVAL`] the time between two commits is.
+    extra: Duration,
     /// The batches of the last commit, and those that arrived during it.
     expected: usize,
     /// How many more commits are spaced if no requests overlap.
@@ -36,7 +40,7 @@ pub(crate) struct Spacing {
     is_pausing: bool,
     /// Whether the next commit has waited for batches that did not come.
     has_waited_in_vain: bool,
-    /// The total time of the commits that have waited in vain, less an [`INTERVAL`] for each arrival during them. It stays low if
+    /// The total time of the commits that have waited in vain, less an interval for each arrival during them. It stays low if
     /// requests are frequent enough to need spacing.
     silence: Duration,
     unspaced_left: u32,
@@ -51,6 +55,11 @@ pub(super) struct Pause {
 }
 
 impl Spacing {
+    /// Sets the time between two commits that the disk needs.
+    pub(super) fn set_interval(&mut self, interval: Duration) {
+        self.extra = interval.saturating_sub(INTERVAL).min(EXTRA_MAX);
+    }
+
     /// Notes the batches that the next commit has taken.
     pub(super) fn taken(&mut self, taken: Arrivals) {
         self.has_waited_in_vain = mem::take(&mut self.is_pausing) && !taken.end_pause(self.expected);
@@ -62,17 +71,18 @@ impl Spacing {
 
     /// Notes the end of a commit's write, and what has arrived during it.
     pub(super) fn written(&mut self, Range { start: began, end }: Range<Duration>, arrived: Arrivals) {
+        let interval = INTERVAL + self.extra;
         self.unspaced_left = self.unspaced_left.saturating_sub(1);
         if mem::take(&mut self.has_waited_in_vain) {
             // A single stall of the disk proves nothing.
             let time = (end - began).min(INTERVAL);
-            self.silence = (self.silence + time).saturating_sub(INTERVAL * arrived.groups as u32);
+            self.silence = (self.silence + time).saturating_sub(interval * arrived.groups as u32);
         }
         if self.silence >= SILENCE_MAX {
             self.silence = Duration::ZERO;
             self.unspaced_left = UNSPACED_COMMITS;
         }
-        self.due = self.due.clamp(began.saturating_sub(INTERVAL * BURST), began) + INTERVAL;
+        self.due = self.due.clamp(began.saturating_sub(INTERVAL * BURST), began) + interval;
         self.expected += arrived.batches;
         self.commits_left =
             if arrived.groups > 0 { OVERLAP_COMMITS } else { self.commits_left.saturating_sub(1) };

@@ -28,6 +28,7 @@ use super::{
     spacing::Spacing,
 };
 use crate::{
+    log::CacheAllowance,
     schedule::Scheduler,
     wal::{Arena, NoSpace, Piece, Ring},
     work_queues::WorkQueues,
@@ -47,6 +48,7 @@ pub(crate) struct WalWriter {
     /// The buffer for the first blocks of a record.
     pub(crate) head: Piece,
     pub(crate) scheduler: Arc<Scheduler>,
+    pub(crate) allowance: Arc<CacheAllowance>,
     pub(crate) time: Arc<TimeJudge>,
     pub(crate) queues: Arc<WorkQueues>,
     pub(crate) faults: Faults,
@@ -135,10 +137,13 @@ impl WalWriter {
         let file = active.file.clone();
         let must_sync = commit.must_sync();
         let record = commit.encode(&file.header, self.next_lsn, &mut self.head);
-        let running = self.scheduler.begin_commit(record.iter().map(|part| part.len()).sum());
+        let len = record.iter().map(|part| part.len()).sum();
+        let running = self.scheduler.begin_commit(len);
         let began = self.time.monotonic();
-        let written =
-            active.append(&record).and_then(|at| if must_sync { active.sync().map(|()| at) } else { Ok(at) });
+        let is_cached = self.ring.is_worth_caching(len as u64) && self.allowance.spend(len as u64, began);
+        let written = active
+            .append(&record, is_cached.then_some(&self.ring))
+            .and_then(|at| if must_sync { active.sync().map(|()| at) } else { Ok(at) });
         drop(running);
         match written {
             Ok(at) => {
@@ -161,6 +166,7 @@ impl WalWriter {
     fn note_written(&mut self, commit: &Commit, began: Duration) {
         self.next_lsn += 1;
         let now = self.time.monotonic();
+        self.spacing.set_interval(self.scheduler.commit_interval());
         self.spacing.written(began..now, *self.inbox.arrivals.lock());
         self.metrics.lock().wal_commits.record(now - began);
         self.slow_commits.note(began, now, &self.conditions);

@@ -4,8 +4,8 @@
 //! checkpointer needs old WAL files freed. If the disk is full, it waits and
 //! tries again. Any other error of a write stops the store, because written data may be lost without a trace.
 //!
-//! While producers saturate the disk, it postpones logs: it only drops their batches from the arena, and the checkpointer seals their
-//! WAL files. The `sorter` copies these batches later.
+//! While the disk has no room for a second write, it postpones logs: it only drops their batches from the arena, and the checkpointer
+//! seals their WAL files. The `sorter` copies these batches later.
 //!
 //! A checkpoint may take the dirty marks at any moment during a flush. Two rules keep it correct:
 //! - Files are marked for syncing after they were written and before the new position is visible. So a
@@ -44,7 +44,7 @@ pub(crate) use self::{
 use crate::{
     log::{LocalLog, TAIL_ENTRY_COST, TailEntry},
     options::Sorting,
-    schedule::{OPERATION, Scheduler, Urgency},
+    schedule::{Cost, Scheduler, Urgency},
     wal::{Arena, Ring},
     work_queues::WorkQueues,
 };
@@ -223,8 +223,10 @@ impl Flusher {
         let arena = self.arena.clone();
         let ring = self.ring.clone();
         let is_sorter_awaited = self.sorter.is_awaited();
+        let eighths = if self.scheduler.is_limited() { 7 } else { 6 };
         move || {
-            let in_arena = (arena.limit() / 4 * 3).saturating_sub(arena.held() + entries * TAIL_ENTRY_COST);
+            let in_arena =
+                (arena.limit() / 8 * eighths).saturating_sub(arena.held() + entries * TAIL_ENTRY_COST);
             if is_sorter_awaited { 0 } else { ring.headroom().min(in_arena as u64) }
         }
     }
@@ -296,13 +298,14 @@ impl Flusher {
     /// Flushes these logs one by one while that is paced, and otherwise with all writers. All tails together have this many `entries`.
     fn flush_all(&mut self, mut due: Vec<Due>, entries: usize) -> io::Result<()> {
         let headroom = self.headroom(entries);
-        let mut job = self.scheduler.job(due.iter().map(|it| it.bytes.max(OPERATION)).sum(), &headroom);
+        let cost = due.iter().fold(Cost::default(), |sum, it| sum + Cost::of(it.bytes));
+        let mut job = self.scheduler.job(cost, &headroom);
         while job.is_paced()
             && let Some(Due { log, keep, bytes }) = due.pop()
         {
             let writer = writer_of(&log, self.writers.len());
             self.writers[writer].flush_log(&log, keep, &|| job.urgency())?;
-            job.advance(bytes);
+            job.advance(Cost::of(bytes));
         }
         flush_in_parallel(&mut self.writers, due)
     }

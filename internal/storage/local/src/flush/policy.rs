@@ -2,7 +2,7 @@
 
 use ottla_storage::Random;
 
-use crate::{options::Sorting, space::SortPlan};
+use crate::{options::Sorting, schedule::Urgency, space::SortPlan};
 
 /// Dead records in up to this many files are no reason to slow producers down.
 const DEAD_FILES_MIN: u64 = 16;
@@ -10,6 +10,8 @@ const DEAD_FILES_MIN: u64 = 16;
 const ARENA_BYTES_PER_ITEM: u64 = 1024;
 /// Consumers of unsorted records need this many files in the page cache. With fewer, they would read each batch from the disk.
 const CACHED_FILES_MIN: u64 = 64;
+/// Up to this many bytes stay unsorted to keep commits quick on a disk with known limits. Beyond that, sorting must catch up.
+const QUICK_BACKLOG_MAX: u64 = 2 << 30;
 
 /// The limits for sealed files.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,6 +29,8 @@ pub(crate) struct Policy {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
     pub(super) is_saturated: bool,
+    /// Whether the disk's limits leave room for a flush of the new records. `None` unless they are known.
+    pub(super) has_room: Option<bool>,
     pub(super) is_space_wanted: bool,
     pub(super) is_full: bool,
     /// See [`Policy::has_reached_max`].
@@ -51,8 +55,7 @@ pub(super) struct Decision {
     pub(super) postpones: bool,
     /// Whether the flusher sorts whenever it has nothing else to do.
     pub(super) has_time: bool,
-    /// Whether sorting hardly pauses for commits.
-    pub(super) is_urgent: bool,
+    pub(super) urgency: Urgency,
     /// For 100 new bytes, sorting must read or write this many, even if producers wait for that.
     pub(super) percent: u64,
 }
@@ -69,7 +72,7 @@ impl Policy {
         let by_test = |postpones, has_time: bool| Decision {
             postpones,
             has_time: has_time || load.is_space_wanted || load.is_full,
-            is_urgent: true,
+            urgency: Urgency::AWAITED,
             percent: 0,
         };
         match self.sorting {
@@ -122,12 +125,16 @@ impl Policy {
         } else {
             0
         };
-        let prefers_postponing =
-            load.is_saturated && self.page_cache_bytes >= CACHED_FILES_MIN * self.file_len;
+        let may_postpone = self.page_cache_bytes >= CACHED_FILES_MIN * self.file_len;
+        let has_room = load.has_room.filter(|_| bytes < QUICK_BACKLOG_MAX);
         Decision {
-            postpones: prefers_postponing && !is_at_limit,
-            has_time: !prefers_postponing || is_urgent,
-            is_urgent,
+            postpones: may_postpone && (load.is_saturated || has_room == Some(false)) && !is_at_limit,
+            has_time: !(may_postpone && load.is_saturated) || is_urgent,
+            urgency: match has_room {
+                _ if is_urgent => Urgency::AWAITED,
+                Some(_) => Urgency::NONE,
+                None => Urgency::CATCH_UP,
+            },
             percent,
         }
     }
@@ -150,6 +157,27 @@ mod tests {
             },
         );
         assert_eq!(reached, [false, true, true, true, false, false]);
+    }
+
+    #[test]
+    fn a_limited_disk_postpones_what_it_has_no_room_for_until_the_backlog_is_large() {
+        let policy = Policy {
+            file_len: 1 << 20,
+            arena_bytes: 96 << 20,
+            page_cache_bytes: 1 << 30,
+            ..Policy::default()
+        };
+        let plan = DiskUsage::of((1 << 40, 1 << 40)).plan().sort;
+        for (has_room, files, expected) in [
+            (None, 100, (false, Urgency::CATCH_UP)),
+            (Some(true), 100, (false, Urgency::NONE)),
+            (Some(false), 100, (true, Urgency::NONE)),
+            (Some(false), 2048, (false, Urgency::CATCH_UP)),
+        ] {
+            let load = Load { has_room, files, live_bytes: files << 20, plan, ..Load::default() };
+            let Decision { postpones, has_time, urgency, .. } = policy.by_load(&load);
+            assert!(has_time && (postpones, urgency) == expected, "{load:?}");
+        }
     }
 
     #[test]
@@ -184,7 +212,8 @@ mod tests {
             assert_eq!((postpones, has_time, percent), expected, "{load:?}");
         }
         let small_host = Policy { page_cache_bytes: 639, ..policy };
-        assert_eq!(small_host.by_load(&busy), Decision { has_time: true, ..Decision::default() });
+        let sorts = Decision { postpones: false, has_time: true, urgency: Urgency::CATCH_UP, percent: 0 };
+        assert_eq!(small_host.by_load(&busy), sorts);
         assert_eq!(small_host.window_files_max(&busy), 15);
     }
 }

@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     log::{LocalLog, LogView, Padding, UnsortedRest, WriteLock, note_flushed_damage},
-    schedule::{OPERATION, Urgency},
+    schedule::{Cost, Urgency},
     segment::{SegmentFiles, UnflushedBatch, needs_new_segment},
     work_queues::WorkQueues,
 };
@@ -134,7 +134,11 @@ impl RunWriter {
         if !batches.is_empty() {
             self.index_aborted(log, &writing)?;
         }
-        Ok(batches.iter().map(|batch| batch.bytes.len()).sum())
+        let bytes = batches.iter().map(|batch| batch.bytes.len()).sum();
+        if !is_paced {
+            self.files.scheduler.count(Cost::of(bytes));
+        }
+        Ok(bytes)
     }
 
     /// Closes the active segment, so that its records can be compacted or deleted. Returns `false` if it is empty or busy.
@@ -172,7 +176,7 @@ impl RunWriter {
     /// Cuts the padding off the active segments. Unless `all` is set, it skips those that were written since the last call.
     pub(crate) fn trim_padded(&self, all: bool, headroom: &dyn Fn() -> u64) {
         let logs = self.writer.padded.all();
-        let mut job = self.files.scheduler.job(logs.len() * OPERATION, headroom);
+        let mut job = self.files.scheduler.job(Cost::short(logs.len() as f64), headroom);
         for log in logs {
             let Some(mut writing) = (if all { Some(log.write_lock()) } else { log.try_write_lock() }) else {
                 continue;
@@ -183,7 +187,7 @@ impl RunWriter {
             self.trim(&log, &mut writing);
             self.writer.padded.remove(log.id());
             drop(writing);
-            job.pace(OPERATION);
+            job.pace(Cost::OPERATION);
         }
     }
 

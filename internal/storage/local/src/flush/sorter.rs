@@ -12,7 +12,7 @@ use std::{
 use ottla_records::LogId;
 use ottla_storage::{Log, Random};
 use ottla_storage_files::{
-    disk::PIECE,
+    disk::{PIECE, is_cached},
     sealed::{SealedFile, Unsorted, files_from},
 };
 
@@ -21,7 +21,7 @@ use super::{
     run_writer::RunWriter,
 };
 use crate::{
-    log::{LocalLog, load},
+    log::{CacheAllowance, LocalLog, load},
     options::Sorting,
     schedule::Urgency,
     segment::SegmentFiles,
@@ -149,6 +149,8 @@ impl Sorter {
             .sum::<u64>()
             .div_ceil(self.policy.file_len.max(1));
         load.is_saturated = self.files.scheduler.is_saturated() || self.policy.sorting == Sorting::WhenNeeded;
+        // A flush divides about a third of the arena among the logs.
+        load.has_room = self.files.scheduler.has_room_for_flush(self.arena.limit() / 3 / logs.len().max(1));
         load.has_reached_max = self.policy.has_reached_max(&load, &self.load);
         self.measure_space(&mut load, &list);
         load.is_space_wanted |= sealed.space.must_sort(needed.0);
@@ -215,7 +217,7 @@ impl Sorter {
         writer: &mut RunWriter,
         is_interrupted: &dyn Fn() -> bool,
     ) -> io::Result<bool> {
-        let Decision { has_time, is_urgent, .. } = self.decision;
+        let Decision { has_time, urgency, .. } = self.decision;
         if !has_time && self.debt <= 0 {
             return Ok(false);
         }
@@ -230,10 +232,9 @@ impl Sorter {
             self.debt = 0;
             return Ok(false);
         }
-        let urgency = if is_urgent { Urgency::AWAITED } else { Urgency::CATCH_UP };
         let mut paid = 0;
         while let Some(log) = self.window.logs.last().cloned() {
-            let bytes = if self.load_piece(urgency) {
+            let bytes = if self.load_piece(log.allowance(), urgency) {
                 PIECE
             } else if self.policy.sorts_on_full_disk(&self.load) {
                 writer.with_sorting_reserve(|writer| self.sort_run(&log, writer, urgency))?
@@ -291,18 +292,25 @@ impl Sorter {
 
     /// Whether a log ends its postponement after its last sealed batch. Long tails are sealed first, so that they get long reads too.
     fn may_flush_tails(&self) -> bool {
-        !self.decision.postpones && !self.load.is_full && self.ring.pressure().live_files <= WINDOW_FILES
+        // On a disk with known limits, checkpoints take so long that the tails are never short.
+        let are_short = || self.load.has_room.is_some() || self.ring.pressure().live_files <= WINDOW_FILES;
+        !self.decision.postpones && !self.load.is_full && are_short()
     }
 
     /// Returns `false` if the window is loaded.
-    fn load_piece(&mut self, urgency: Urgency) -> bool {
+    fn load_piece(&mut self, allowance: &CacheAllowance, urgency: Urgency) -> bool {
         let Window { to_load, loaded, .. } = &mut self.window;
         let Some(file) = to_load.last() else { return false };
         let SegmentFiles { scheduler, sealed, .. } = self.files.as_ref();
         let end = file.len.min(*loaded + PIECE as u64);
-        let read = sealed
-            .wal_file(file.sequence)
-            .and_then(|wal| load(scheduler, urgency, wal.file.as_ref(), &mut iter::once(*loaded..end)));
+        let read = sealed.wal_file(file.sequence).and_then(|wal| {
+            if !is_cached(wal.file.as_ref(), *loaded..end) {
+                return load(scheduler, urgency, wal.file.as_ref(), &mut iter::once(*loaded..end));
+            }
+            // The copy in a segment takes the place of these pages.
+            allowance.refill(end - *loaded);
+            Ok(())
+        });
         *loaded = end;
         // If an error matters, the copy meets it again.
         if read.is_err() || end == file.len {

@@ -1,6 +1,6 @@
-//! Decides whether segments are written through the page cache. There is no I/O here.
+//! Decides whether segments and large commits are written through the page cache. There is no I/O here.
 //!
-//! A cached write takes about three times the CPU time of a direct one, and evicts other pages. It pays only if a consumer reads the
+//! A cached write takes about twice the CPU time of a direct one, and evicts other pages. It pays only if a consumer reads the
 //! bytes soon. So the store may cache a limited number of bytes that nobody has read. Light loads and the start of a backlog fit
 //! into that allowance. A flood that nobody reads uses it up, and keeps it empty until the flood ends.
 
@@ -16,7 +16,7 @@ const REFILL_TIME: Duration = Duration::from_secs(60);
 
 /// One for each store.
 #[derive(Debug, Default)]
-pub(super) struct CacheAllowance {
+pub(crate) struct CacheAllowance {
     bytes_max: u64,
     spent_bytes: AtomicU64,
     /// The time of the last write, by the monotonic clock.
@@ -29,7 +29,7 @@ impl CacheAllowance {
     }
 
     /// Counts a write, and returns whether the allowance covers it. A write that it does not cover takes the rest.
-    pub(super) fn spend(&self, bytes: u64, now: Duration) -> bool {
+    pub(crate) fn spend(&self, bytes: u64, now: Duration) -> bool {
         let mut written_at = self.written_at.lock();
         let pause = now.saturating_sub(*written_at);
         *written_at += pause;
@@ -39,8 +39,8 @@ impl CacheAllowance {
         bytes <= left
     }
 
-    /// Counts bytes that a consumer has read. Network threads call this, so it takes no lock.
-    pub(super) fn refill(&self, bytes: u64) {
+    /// Counts bytes that a consumer has read, or that leave the cache. Network threads call this, so it takes no lock.
+    pub(crate) fn refill(&self, bytes: u64) {
         let lower = |spent: u64| (spent > 0 && bytes > 0).then(|| spent.saturating_sub(bytes));
         let _ = self.spent_bytes.try_update(Relaxed, Relaxed, lower);
     }

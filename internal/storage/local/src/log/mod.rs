@@ -29,6 +29,7 @@ use ottla_storage::{
 use parking_lot::{Mutex, MutexGuard};
 
 pub(crate) use self::{
+    cache_allowance::CacheAllowance,
     damage::{DamagedFile, DamagedRange, ENTRIES_MAX, KnownDamage, WAL_FILES, wal_file_name},
     invariants::check_offsets,
     lease::{Lease, Padding, WriteLock},
@@ -138,6 +139,11 @@ impl LocalLog {
     /// this log must not read from the disk because another log has used up the [allowance](cache_allowance).
     pub(crate) fn caches_write(&self, bytes: u64) -> bool {
         self.readers.allowance.spend(bytes, self.readers.clock.monotonic()) || self.watchers() != 0
+    }
+
+    /// The allowance of the whole store.
+    pub(crate) fn allowance(&self) -> &CacheAllowance {
+        &self.readers.allowance
     }
 
     fn count_read(&self, read: &Read) {

@@ -12,7 +12,7 @@ use parking_lot::MutexGuard;
 use super::freeing::Freeing;
 use crate::{
     log::Logs,
-    schedule::{OPERATION, Urgency},
+    schedule::{Cost, Urgency},
     segment::SegmentFiles,
     wal::Ring,
     work_queues::{Removals, RemovalsState},
@@ -65,7 +65,7 @@ impl Remover {
     /// Frees one piece. Returns `false` if no file can be freed now.
     fn free_piece(&mut self) -> bool {
         let urgency = if self.freeing.bytes() < URGENT_BYTES { Urgency::NONE } else { Urgency::Now };
-        !self.freeing.is_empty() && self.freeing.step(self.files.scheduler.pace(OPERATION, urgency))
+        !self.freeing.is_empty() && self.freeing.step(self.files.scheduler.pace(Cost::OPERATION, urgency))
     }
 
     /// Adds a removed file, and frees older ones if too many are open.

@@ -5,8 +5,12 @@ use std::{
     time::Duration,
 };
 
+use super::cost::{Cost, SharedCost};
+
 /// The rate of the producers covers about this time. After this time without a commit, they are idle.
 pub(super) const WINDOW: Duration = Duration::from_millis(100);
+/// The steady rate covers about this time, so it hardly rises while producers catch up after a stall.
+const STEADY_WINDOW: Duration = Duration::from_secs(2);
 /// The averages cover about this many commits.
 const AVERAGED: u64 = 128;
 /// A load is heavy or saturates the disk only if its commits have this average length.
@@ -23,8 +27,10 @@ pub(super) struct Commits {
     running: AtomicU64,
     /// When the last one ended; 0 if none has.
     ended_ns: AtomicU64,
-    /// The bytes of the last [`WINDOW`]. Unlike the averages, this follows a new load at once.
-    recent_bytes: AtomicU64,
+    /// The cost of the last [`WINDOW`]. Unlike the averages, this follows a new load at once.
+    recent: SharedCost,
+    /// The bytes of the last [`STEADY_WINDOW`].
+    steady_bytes: AtomicU64,
     average_bytes: AtomicU64,
     average_interval_ns: AtomicU64,
     average_write_ns: AtomicU64,
@@ -37,12 +43,16 @@ impl Commits {
         self.running.fetch_add(1, Relaxed);
     }
 
-    pub(super) fn end(&self, bytes: u64, began: Duration, now: Duration) {
+    /// Returns for how long the commit was stalled.
+    pub(super) fn end(&self, cost: Cost, began: Duration, now: Duration) -> Duration {
+        let bytes = cost.bytes as u64;
         let [began, now, window] = [began, now, WINDOW].map(|time| time.as_nanos() as u64);
-        let interval = now.saturating_sub(self.ended_ns.swap(now, Relaxed)).min(window);
+        let pause = now.saturating_sub(self.ended_ns.swap(now, Relaxed));
+        let kept = (-Duration::from_nanos(pause).div_duration_f64(STEADY_WINDOW)).exp();
+        self.steady_bytes.store((self.steady_bytes.load(Relaxed) as f64 * kept) as u64 + bytes, Relaxed);
+        let interval = pause.min(window);
         let write = now.saturating_sub(began).min(interval);
-        self.recent_bytes
-            .store(self.recent_bytes.load(Relaxed) * window / (window + interval) + bytes, Relaxed);
+        self.recent.set(self.recent.get() * (window as f64 / (window + interval) as f64) + cost);
         // A single huge commit must not count as a heavy load.
         let average_bytes = add_to_average(&self.average_bytes, bytes.min(16 * LARGE_COMMIT));
         let average_write = add_to_average(&self.average_write_ns, write);
@@ -50,8 +60,10 @@ impl Commits {
         if average_bytes >= LARGE_COMMIT && average_write > average_interval / 2 {
             self.saturated_until_ns.store(now + SATURATED_FOR.as_nanos() as u64, Relaxed);
         }
-        self.stalled_ns.fetch_add(write.saturating_sub(STALL_FACTOR * average_write), Relaxed);
+        let stalled = write.saturating_sub(STALL_FACTOR * average_write);
+        self.stalled_ns.fetch_add(stalled, Relaxed);
         self.running.fetch_sub(1, Relaxed);
+        Duration::from_nanos(stalled)
     }
 
     pub(super) fn are_idle(&self, now: Duration) -> bool {
@@ -74,9 +86,15 @@ impl Commits {
         self.average_bytes.load(Relaxed)
     }
 
-    /// Bytes a second.
-    pub(super) fn rate(&self) -> f64 {
-        self.recent_bytes.load(Relaxed) as f64 / WINDOW.as_secs_f64()
+    /// What the commits cost in each second.
+    pub(super) fn rates(&self) -> Cost {
+        self.recent.get() * WINDOW.as_secs_f64().recip()
+    }
+
+    /// The bytes that the commits write in each second, in the long run. `None` if that load is heavy.
+    pub(super) fn steady_rate(&self) -> Option<f64> {
+        let rate = self.steady_bytes.load(Relaxed) as f64 / STEADY_WINDOW.as_secs_f64();
+        (rate < HEAVY_RATE as f64).then_some(rate)
     }
 
     /// For how long commits were stalled since the last call.

@@ -1,12 +1,16 @@
 //! Decides when background work may use the disk.
 
+mod budget;
 mod commits;
+mod cost;
 mod job;
+mod limits;
 mod scheduler;
 mod signal;
 
 pub(crate) use self::{
+    cost::Cost,
     job::Job,
-    scheduler::{OPERATION, Scheduler, Urgency},
+    scheduler::{Scheduler, Urgency},
     signal::Signal,
 };

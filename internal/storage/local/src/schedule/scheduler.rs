@@ -1,30 +1,36 @@
 //! Paces background I/O, so that no commit waits for a burst of it.
 //!
 //! A rented disk is quick until its allowance is used up, and then commits wait too. So the time of an operation does not show its
-//! cost, and the scheduler counts operations and bytes instead. All rates here are in bytes a second.
+//! cost, and the scheduler counts operations and bytes instead. Once it knows the disk's [limits](super::limits), commits get their
+//! share first, and background threads share the rest as their [budget](super::budget).
 //!
-//! Background threads share one budget: the rate of the producers, and a spare rate. Work without a deadline raises the spare rate slowly,
-//! and stalled commits lower it. A thread exceeds the budget only as far as its [`Urgency`] demands.
-//!
-//! Commits never wait here, and take no lock. Other threads wait for at most a [`WINDOW`]. They must hold no lock that producers need.
+//! Commits never wait here, and take no lock that background work holds. Other threads wait for at most a tenth of a second.
+//! They must hold no lock that producers need.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use ottla_storage::{Clock, SystemClock};
 use ottla_storage_files::disk::PIECE;
 use parking_lot::Mutex;
 
 use super::{
-    commits::{Commits, WINDOW},
+    budget::Budget,
+    commits::Commits,
+    cost::{Cost, SharedCost},
+    limits::{Limits, without_margin},
     signal::Signal,
 };
 
-/// A shorter operation costs as much as this many bytes. Rented disks allow about one operation for each 40 to 70 KB.
-pub(crate) const OPERATION: usize = 64 << 10;
-/// The first and lowest spare rate.
-const SPARE_RATE_MIN: f64 = (16 << 20) as f64;
-/// While work waits for the budget, the budget grows by about this part each second.
-const GROWTH: f64 = 0.25;
+/// Commits that can be spaced use at most this part of the disk's operations.
+const COMMITS_SHARE: f64 = 0.45;
+/// At least about this part of a commit is batches. The rest is its directory and its padding.
+const PAYLOAD: f64 = 0.8;
 
 /// One for each store.
 #[derive(Debug, Default)]
@@ -32,11 +38,18 @@ pub(crate) struct Scheduler {
     /// Not the store's clock: the disk works in real time, even if a test has stopped that clock.
     pub(super) clock: SystemClock,
     pub(super) commits: Commits,
+    is_appending: AtomicBool,
+    /// The cost of all work so far.
+    total: SharedCost,
+    /// Only commits take this lock.
+    limits: Mutex<Limits>,
+    /// The limits at the end of the last commit, or zero.
+    known_limits: SharedCost,
     budget: Mutex<Budget>,
     signal: Signal,
 }
 
-/// The minimum rate of a kind of work.
+/// The minimum rate of a kind of work, in bytes a second.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Urgency {
     /// The work has no deadline, but must be this many times as fast as the producers.
@@ -55,11 +68,17 @@ impl Urgency {
     pub(crate) const AWAITED: Self = Self::Rate(1 << 30);
 }
 
+impl Default for Urgency {
+    fn default() -> Self {
+        Self::CATCH_UP
+    }
+}
+
 /// A write that producers wait for. Dropping this ends it, on any thread.
 #[derive(Debug)]
 pub(crate) struct RunningCommit {
     scheduler: Arc<Scheduler>,
-    bytes: u64,
+    cost: Cost,
     began: Duration,
 }
 
@@ -67,24 +86,82 @@ impl Scheduler {
     /// Records that a commit of `bytes` begins. Never waits.
     pub(crate) fn begin_commit(self: &Arc<Self>, bytes: usize) -> RunningCommit {
         self.commits.begin();
-        RunningCommit { scheduler: self.clone(), bytes: bytes as u64, began: self.clock.monotonic() }
+        let cost = Cost::of(bytes) + Cost { bytes: 0.0, operations: self.sync_operations() };
+        RunningCommit { scheduler: self.clone(), cost, began: self.clock.monotonic() }
+    }
+
+    /// Notes whether the next commits write to a file that was only allocated.
+    pub(crate) fn set_appending(&self, is_appending: bool) {
+        self.is_appending.store(is_appending, Relaxed);
+    }
+
+    /// A commit flushes the disk's cache. An append also writes metadata.
+    fn sync_operations(&self) -> f64 {
+        if self.is_appending.load(Relaxed) { 2.0 } else { 1.0 }
     }
 
     /// Whether such work must give way to commits now. No work is paced while producers are idle, under heavy load, or after the stop.
     pub(crate) fn paces(&self, urgency: Urgency) -> bool {
         urgency != Urgency::Now
-            && !self.commits.are_heavy()
+            && (!self.commits.are_heavy() || self.is_limited())
             && !self.commits.are_idle(self.clock.monotonic())
             && !self.signal.is_stopped()
     }
 
-    /// Waits until the caller may read or write `bytes`. Returns `false` at once if the work is not paced: the caller may then do more.
-    pub(crate) fn pace(&self, bytes: usize, urgency: Urgency) -> bool {
+    /// Waits until the caller may do this work. Returns `false` at once if the work is not paced: the caller may then do more.
+    pub(crate) fn pace(&self, cost: impl Into<Cost>, urgency: Urgency) -> bool {
         if !self.paces(urgency) {
             return false;
         }
-        let pause = self.budget.lock().spend(bytes, urgency, &self.commits, self.clock.monotonic());
+        let cost = cost.into();
+        self.count(cost);
+        let now = self.clock.monotonic();
+        let pause = self.budget.lock().spend(cost, urgency, &self.commits, self.limits(), now);
         self.signal.sleep(pause).is_ok()
+    }
+
+    /// Counts writes that were not paced. The limits would seem lower without them.
+    pub(crate) fn count(&self, cost: Cost) {
+        self.total.add(cost);
+    }
+
+    /// What all work may cost in each second, if the disk has shown its limits. Under heavy load, only throughput counts.
+    fn limits(&self) -> Option<Cost> {
+        let limits = self.known_limits.get();
+        let is_known = limits.operations > 0.0 && !self.commits.are_idle(self.clock.monotonic());
+        (is_known && self.commits.steady_rate().is_some()).then_some(limits)
+    }
+
+    /// Whether background work keeps to known limits of the disk.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.limits().is_some()
+    }
+
+    /// Whether the disk can write the batches of the commits again, in pieces of this length.
+    /// `None` unless it [is limited](Self::is_limited).
+    pub(crate) fn has_room_for_flush(&self, piece_bytes: usize) -> Option<bool> {
+        self.has_room(self.commits.steady_rate()?, PAYLOAD, piece_bytes)
+    }
+
+    /// Whether it can also fill their WAL files with zeros.
+    pub(crate) fn has_room_for_zeros(&self) -> Option<bool> {
+        self.has_room(self.commits.steady_rate()?.max(self.commits.rates().bytes), 2.0, PIECE)
+    }
+
+    /// Whether commits of `rate` bytes a second leave room for `factor` times as many.
+    fn has_room(&self, rate: f64, factor: f64, piece_bytes: usize) -> Option<bool> {
+        let limits = without_margin(self.limits()?);
+        let operations = self.commits.rates().operations.min(COMMITS_SHARE * limits.operations);
+        let pieces = factor * rate / piece_bytes.max(1) as f64;
+        Some((Cost { bytes: rate, operations } + Cost::of(piece_bytes) * pieces).fits_into(limits))
+    }
+
+    /// The time between two commits that leaves background work its share of the disk's operations.
+    pub(crate) fn commit_interval(&self) -> Duration {
+        let operations = 1.0 + self.sync_operations();
+        let interval =
+            |limits: Cost| Duration::from_secs_f64(operations / (COMMITS_SHARE * limits.operations));
+        self.limits().map(interval).unwrap_or_default()
     }
 
     /// How many bytes paced work reads or writes at a time. Beside large commits, a mere [`PIECE`] would fall behind the producers.
@@ -92,9 +169,9 @@ impl Scheduler {
         (self.commit_bytes() as usize + 1).next_multiple_of(PIECE)
     }
 
-    /// Whether a second write of each byte would slow the producers down.
+    /// Whether a second write of each byte would slow the producers down. Commits that are spaced widely are large too.
     pub(crate) fn is_saturated(&self) -> bool {
-        self.commits.saturate_disk(self.clock.monotonic())
+        self.commits.saturate_disk(self.clock.monotonic()) && self.has_room_for_flush(PIECE) != Some(true)
     }
 
     /// The average length of the recent commits.
@@ -110,55 +187,20 @@ impl Scheduler {
 
 impl Drop for RunningCommit {
     fn drop(&mut self) {
-        self.scheduler.commits.end(self.bytes, self.began, self.scheduler.clock.monotonic());
-    }
-}
-
-#[derive(Debug, Default)]
-struct Budget {
-    spare_rate: f64,
-    /// The earlier operations have used the budget up to this time.
-    spent_until: Duration,
-}
-
-impl Budget {
-    /// Counts an operation, and returns the pause before it.
-    fn spend(&mut self, bytes: usize, urgency: Urgency, commits: &Commits, now: Duration) -> Duration {
-        let slowdown = 1.0 + commits.take_stalled().div_duration_f64(WINDOW);
-        self.spare_rate = (self.spare_rate / slowdown).max(SPARE_RATE_MIN);
-
-        let cost = bytes.max(OPERATION) as f64;
-        let time_at = |rate: f64| Duration::from_secs_f64((cost / rate).min(WINDOW.as_secs_f64()));
-        let least_rate = match urgency {
-            Urgency::TimesProducers(factor) => commits.rate() * factor as f64,
-            Urgency::Rate(rate) => rate as f64,
-            Urgency::Now => f64::INFINITY,
-        };
-        let pause = self.spent_until.saturating_sub(now).min(time_at(least_rate));
-        // Work that exceeds the budget leaves no debt, because the other work must finish too.
-        self.spent_until = self.spent_until.max(now + pause + time_at(commits.rate() + self.spare_rate));
-        if matches!(urgency, Urgency::TimesProducers(_)) && !pause.is_zero() {
-            self.spare_rate += cost * GROWTH;
+        let Scheduler { clock, commits, total, limits, known_limits, .. } = self.scheduler.as_ref();
+        let now = clock.monotonic();
+        let stalled = commits.end(self.cost, self.began, now);
+        total.add(self.cost);
+        if let Some(mut limits) = limits.try_lock() {
+            limits.note(stalled, total.get(), now);
+            known_limits.set(limits.at(now).unwrap_or_default());
         }
-        pause
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// The MiB that one thread moves in a second, in operations of `bytes`.
-    fn mib_in_a_second(budget: &mut Budget, bytes: usize, urgency: Urgency, commits: &Commits) -> usize {
-        let mut now = budget.spent_until;
-        let end = now + Duration::from_secs(1);
-        let mut total = 0;
-        while now < end {
-            now += budget.spend(bytes, urgency, commits, now);
-            total += bytes;
-        }
-        total >> 20
-    }
 
     #[test]
     fn only_small_commits_slow_other_work_down() {
@@ -172,32 +214,5 @@ mod tests {
         }
         scheduler.stop();
         assert!(!scheduler.paces(Urgency::NONE) && !scheduler.pace(0, Urgency::NONE));
-    }
-
-    #[test]
-    fn work_gets_the_budget_or_the_rate_that_it_needs() {
-        let commits = Commits::default();
-        commits.begin();
-        // This is 10 MiB a second.
-        commits.end(1 << 20, WINDOW, WINDOW);
-        for (bytes, urgency, mib) in [
-            (PIECE, Urgency::Rate(1), 26),
-            (OPERATION / 2, Urgency::Rate(1), 13),
-            (PIECE, Urgency::Rate(100 << 20), 100),
-            (PIECE, Urgency::TimesProducers(8), 80),
-        ] {
-            assert_eq!(mib_in_a_second(&mut Budget::default(), bytes, urgency, &commits), mib, "{urgency:?}");
-        }
-    }
-
-    #[test]
-    fn work_without_a_deadline_speeds_up_until_a_commit_stalls() {
-        let mut budget = Budget::default();
-        let commits = Commits::default();
-        let mut next_second = || mib_in_a_second(&mut budget, PIECE, Urgency::NONE, &commits);
-        assert_eq!([(); 4].map(|()| next_second()), [18, 23, 30, 38]);
-        commits.begin();
-        commits.end(0, Duration::ZERO, WINDOW);
-        assert_eq!(next_second(), 25);
     }
 }

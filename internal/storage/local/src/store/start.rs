@@ -260,6 +260,7 @@ impl Start<'_> {
             ring: store.ring.clone(),
             arena: store.arena.clone(),
             scheduler: self.files.scheduler.clone(),
+            allowance: store.readers.allowance.clone(),
             backlog: VecDeque::new(),
             spacing: Spacing::default(),
             slow_commits: SlowCommits::default(),

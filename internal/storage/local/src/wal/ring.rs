@@ -6,14 +6,15 @@
 //! The WAL thread takes files from the ring, and the checkpointer returns them. If there is none, the WAL thread
 //! sleeps, unless the disk is full.
 //!
-//! A sealed file leaves the ring. Under such a load, new files are only allocated, because zeros would be a second write.
+//! A sealed file leaves the ring. Under such a load, new files are only allocated, because zeros would be a second write. The same
+//! holds while the disk's limits leave no room for zeros.
 //!
 //! A reused file keeps its old records until new ones overwrite them. So the checkpointer regularly has all files erased.
 //!
 //! An empty ring can begin with a short file, so that the first record does not wait for megabytes of zeros. That file is used once.
 
 use std::{
-    collections::VecDeque,
+    collections::{HashSet, VecDeque},
     io::{self, IoSlice},
     path::PathBuf,
     sync::Arc,
@@ -30,12 +31,14 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use super::wakeup::Wakeup;
 use crate::{
-    schedule::{Scheduler, Urgency},
+    schedule::{Cost, Scheduler, Urgency},
     space::{DiskUsage, Plan},
 };
 
 /// With shorter commits, even a file for a single use gets zeros. Such a commit would otherwise take about twice as long.
 const APPENDED_COMMIT_MIN: u64 = 16 << 10;
+/// A record goes through the page cache only if at most this many would fill a file. That is 32 KiB by default.
+const CACHED_RECORDS_MAX: u64 = 256;
 /// The length of the short first file in bytes.
 const SHORT_LEN: u64 = 256 << 10;
 /// The checkpointer prepares an ordinary file this long after the short one, or when a record needs it. Earlier zeros would delay
@@ -83,6 +86,8 @@ struct RingState {
     spares: Vec<Spare>,
     /// The numbers of the files that must be erased once they are spares.
     unerased: Vec<u64>,
+    /// The numbers of the spares that have no zeros.
+    allocated: HashSet<u64>,
     /// Whether the checkpointer must prepare the short file next.
     is_short_due: bool,
     /// Whether an ordinary file was prepared since the last wait. The next one may be due already.
@@ -189,11 +194,19 @@ impl Ring {
         Ok(DiskUsage { wal_file_len: self.file_len, ..DiskUsage::of(self.disk.space(&self.dir)?) }.plan())
     }
 
-    /// Opens a file for writes through the page cache, if the ring and the file both allow them. Otherwise, and if no
-    /// descriptor is left, its writes stay durable.
-    pub(crate) fn open_buffered(&self, file: &WalFile) -> Option<Arc<dyn DiskFile>> {
-        let open = || self.disk.open(&path(&self.dir, file.number), Access::Write, FileKind::Cached).ok();
-        (self.is_buffered && file.header.is_buffered).then(open)?
+    /// Whether the ring and this file both allow records that are not synced.
+    pub(crate) fn is_buffered(&self, file: &WalFile) -> bool {
+        self.is_buffered && file.header.is_buffered
+    }
+
+    /// Whether a record of this length is worth a copy in the page cache: it is large, and consumers will read it from this file.
+    pub(crate) fn is_worth_caching(&self, record_len: u64) -> bool {
+        record_len >= self.file_len / CACHED_RECORDS_MAX && self.state.lock().is_single_use
+    }
+
+    /// Opens a file for writes through the page cache. `None` if no descriptor is left.
+    pub(crate) fn open_cached(&self, file: &WalFile) -> Option<Arc<dyn DiskFile>> {
+        self.disk.open(&path(&self.dir, file.number), Access::Write, FileKind::Cached).ok()
     }
 
     /// Begins a new file with space for a record of `record_len` bytes. When this returns, its header is
@@ -221,7 +234,10 @@ impl Ring {
             return Err(if full { NoSpace::DiskFull } else { NoSpace::Failed(error) });
         }
         let file = Arc::new(WalFile { file: spare.file, header, number: spare.number });
-        self.state.lock().live.push_back(file.clone());
+        let mut state = self.state.lock();
+        self.scheduler.set_appending(state.allocated.remove(&spare.number));
+        state.live.push_back(file.clone());
+        drop(state);
         if spare.len >= self.file_len {
             // The checkpointer may have to prepare the next file.
             self.changed.notify_all();
@@ -309,7 +325,7 @@ impl Ring {
         let made = (|| {
             let file =
                 self.disk.clone().permit(permission).open(&path, Access::CreateNew, FileKind::Durable)?;
-            self.fill(&*file.clone().permit(permission), len)?;
+            self.fill(&*file.clone().permit(permission), number, len)?;
             self.disk.sync_dir(&self.dir)?;
             Ok(file)
         })();
@@ -324,11 +340,13 @@ impl Ring {
     }
 
     /// Writes the zeros of a new file, or only allocates it.
-    fn fill(&self, file: &dyn DiskFile, len: u64) -> io::Result<()> {
+    fn fill(&self, file: &dyn DiskFile, number: u64, len: u64) -> io::Result<()> {
         let needs_zeros =
-            !self.state.lock().is_single_use || self.scheduler.commit_bytes() < APPENDED_COMMIT_MIN;
+            self.scheduler.has_room_for_zeros().unwrap_or_else(|| !self.state.lock().is_single_use)
+                || self.scheduler.commit_bytes() < APPENDED_COMMIT_MIN;
         // If the disk is full, the zeros report it.
         if !needs_zeros && file.as_fd().is_some_and(|file| system().allocate(file, 0, len).unwrap_or(false)) {
+            self.state.lock().allocated.insert(number);
             return Ok(file.sync()?);
         }
         self.write_zeros(file, 0, len)
@@ -343,7 +361,8 @@ impl Ring {
             if is_awaited || (state.spares.is_empty() && !has_time) {
                 return Urgency::Now;
             }
-            Urgency::TimesProducers((SPARES_MAX / (state.spares.len() + 1)) as u64)
+            let factor = if self.scheduler.is_limited() { 1 } else { SPARES_MAX / (state.spares.len() + 1) };
+            Urgency::TimesProducers(factor as u64)
         };
         let piece_bytes = self.scheduler.piece_bytes();
         while at < len && self.scheduler.pace(piece_bytes, urgency()) {
@@ -351,6 +370,7 @@ impl Ring {
             write_zeros(file, at, piece)?;
             at += piece;
         }
+        self.scheduler.count(Cost::of((len - at) as usize));
         write_zeros(file, at, len - at)
     }
 
@@ -551,7 +571,8 @@ impl Ring {
         if state.wanted || state.disk_full {
             return 0;
         }
-        let most = self.max_bytes.min(48 * self.file_len);
+        let files = if self.scheduler.is_limited() { 96 } else { 48 };
+        let most = self.max_bytes.min(files * self.file_len);
         most.saturating_sub(state.live.iter().map(|f| f.header.file_len).sum())
     }
 

@@ -58,6 +58,11 @@ pub fn sealing(sorting: Sorting) -> Options {
     Options { sorting, ..bypassing() }
 }
 
+/// Most commits go through the page cache, and the others past it.
+pub fn in_cached_commits() -> Options {
+    Options { unread_cached_bytes: usize::MAX, ..sealing(Sorting::Random) }
+}
+
 /// Acknowledges from the page cache.
 pub fn buffered() -> Options {
     Options { is_buffered: true, bypass_bytes: Some(4000), ..options() }

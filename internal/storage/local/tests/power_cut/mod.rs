@@ -81,6 +81,11 @@ fn a_power_cut_loses_no_run_that_went_through_the_page_cache() {
 }
 
 #[test]
+fn a_power_cut_loses_no_commit_that_went_through_the_page_cache() {
+    cut_at_random(&load::in_cached_commits(), 2);
+}
+
+#[test]
 fn a_power_cut_only_shortens_a_buffered_log() {
     cut_at_random(&load::buffered(), 2);
 }

@@ -9,7 +9,9 @@ use ottla_testing_internal::{Forgets, NOTHING, Op, Recording};
 
 use super::{
     ROOT,
-    load::{Load, buffered, bypassing, load, load_with, load_without_checkpoints, sealing},
+    load::{
+        Load, buffered, bypassing, in_cached_commits, load, load_with, load_without_checkpoints, sealing,
+    },
     try_images,
     verify::try_cut,
 };
@@ -81,6 +83,15 @@ fn each_forgotten_sync_of_sealing_and_sorting_is_noticed() {
             let failures = try_images(&loads, IMAGES, 7, &|op, path| is_sync_of(op, path, extension), true);
             assert!(!failures.is_empty(), "it went unnoticed that a .{extension} file was not synced");
         }
+    });
+}
+
+#[test]
+fn a_forgotten_sync_of_a_cached_commit_is_noticed() {
+    simulate(1, |_| {
+        let loads = load_with(&in_cached_commits(), 107, 4, 120);
+        let failures = try_images(&loads, IMAGES, 7, &|op, path| is_sync_of(op, path, "wal"), true);
+        assert!(!failures.is_empty(), "it went unnoticed that a cached commit was not synced");
     });
 }
 

@@ -1,6 +1,7 @@
 //! Tests of records that stay in sealed WAL files until they are sorted.
 
 pub mod bounded_disk;
+mod cached;
 mod damage;
 mod reader_disk;
 mod reading;

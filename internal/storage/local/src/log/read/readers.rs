@@ -44,7 +44,7 @@ pub(crate) struct Readers {
     /// The most WAL files in one response, and the distance to the file that is loaded ahead. Consumers of many partitions need
     /// twice this many files in the page cache.
     pub(super) run_files: usize,
-    pub(in crate::log) allowance: Arc<CacheAllowance>,
+    pub(crate) allowance: Arc<CacheAllowance>,
     pub(super) running_steps: Arc<RunningSteps>,
     pub(super) demand: Arc<Mutex<WalDemand>>,
     pub(super) large_batches: Arc<LargeBatches>,

@@ -3,7 +3,10 @@
 use std::iter;
 
 use ottla_records::LogId;
-use ottla_storage_files::{disk::PIECE, wal::WalFile};
+use ottla_storage_files::{
+    disk::{PIECE, is_cached},
+    wal::WalFile,
+};
 
 use super::{
     readers::Readers,
@@ -62,6 +65,9 @@ impl Readers {
         let (Ok(file), scheduler) = (open_cached(&self.files, wal), &self.files.scheduler) else {
             return false;
         };
+        if is_cached(file.as_ref(), range.clone()) {
+            return true;
+        }
         if end < wal.header.file_len || scheduler.paces(Urgency::AWAITED) {
             return load(scheduler, Urgency::AWAITED, file.as_ref(), &mut iter::once(range)).is_ok();
         }

@@ -51,7 +51,7 @@ use crate::{
     commit::WalInbox,
     flush::RunWriter,
     log::{Lease, LocalLog, Logs, Readers},
-    schedule::Urgency,
+    schedule::{Cost, Urgency},
     segment::SegmentFiles,
     wal::Arena,
     work_queues::WorkQueues,
@@ -190,8 +190,8 @@ impl Cleaner {
     }
 
     /// Waits for the scheduler. Returns `false` if the work is not paced.
-    fn pace(&self, bytes: usize) -> bool {
-        self.files.scheduler.pace(bytes, self.urgency())
+    fn pace(&self, cost: impl Into<Cost>) -> bool {
+        self.files.scheduler.pace(cost, self.urgency())
     }
 
     fn urgency(&self) -> Urgency {

@@ -15,7 +15,7 @@ use ottla_storage_files::{
 
 use super::{CleanError, Cleaner};
 use crate::{
-    schedule::OPERATION,
+    schedule::Cost,
     segment::{Segment, swap},
     space::DiskUsage,
 };
@@ -107,13 +107,13 @@ impl<'a> Output<'a> {
         };
         self.count_copy();
         let mut files = [self.batches, self.offsets, self.times, state];
-        self.cleaner.pace(files.len() * OPERATION);
+        self.cleaner.pace(Cost::short(files.len() as f64));
         files.iter_mut().try_for_each(NewFile::write)?;
         // The first sync then commits the blocks of all four files.
         files.iter().try_for_each(|new| new.file.start_writeback(0, new.written))?;
 
         for new in &files {
-            self.cleaner.pace(OPERATION);
+            self.cleaner.pace(Cost::SYNC);
             new.file.sync()?;
         }
         let segment = Segment::active(self.log, &self.reached).with_cleaned(Some(cleaned));
