@@ -19,6 +19,7 @@ mod direct;
 mod index_writer;
 mod padded_logs;
 mod policy;
+mod precedence;
 mod run_writer;
 mod sorter;
 mod source;

@@ -31,6 +31,8 @@ pub(super) struct Load {
     pub(super) is_saturated: bool,
     /// Whether the disk's limits leave room for a flush of the new records. `None` unless they are known.
     pub(super) has_room: Option<bool>,
+    /// See [`Precedence`](super::precedence::Precedence).
+    pub(super) consumers_go_first: bool,
     pub(super) is_space_wanted: bool,
     pub(super) is_full: bool,
     /// See [`Policy::has_reached_max`].
@@ -126,10 +128,11 @@ impl Policy {
             0
         };
         let may_postpone = self.page_cache_bytes >= CACHED_FILES_MIN * self.file_len;
+        let is_busy = (may_postpone && load.is_saturated) || load.consumers_go_first;
         let has_room = load.has_room.filter(|_| bytes < QUICK_BACKLOG_MAX);
         Decision {
             postpones: may_postpone && (load.is_saturated || has_room == Some(false)) && !is_at_limit,
-            has_time: !(may_postpone && load.is_saturated) || is_urgent,
+            has_time: !is_busy || is_urgent,
             urgency: match has_room {
                 _ if is_urgent => Urgency::AWAITED,
                 Some(_) => Urgency::NONE,
@@ -200,6 +203,7 @@ mod tests {
         for (load, expected) in [
             (busy, (true, false, 0)),
             (Load { is_saturated: false, ..busy }, (false, true, 0)),
+            (Load { is_saturated: false, consumers_go_first: true, ..busy }, (false, false, 0)),
             (Load { live_bytes: 7000, ..busy }, (true, false, 6)),
             (Load { live_bytes: 4000, ..busy }, (true, true, 300)),
             (Load { live_bytes: 7000, plan: with_free(2000), ..busy }, (true, true, 300)),

@@ -18,6 +18,7 @@ use ottla_storage_files::{
 
 use super::{
     policy::{Decision, Load, Policy},
+    precedence::Precedence,
     run_writer::RunWriter,
 };
 use crate::{
@@ -55,6 +56,7 @@ pub(crate) struct Sorter {
     /// The newest sealed file, if no log needed any at the last measurement.
     unneeded: Option<u64>,
     window: Window,
+    precedence: Precedence,
 }
 
 /// The work that is left for the files before the sequence `end`. The next file and the next log are the last of their lists.
@@ -101,8 +103,22 @@ impl Sorter {
         random: Arc<dyn Random>,
         policy: Policy,
     ) -> Self {
-        let (load, is_stale, decision, debt, needed, unneeded, window) = Default::default();
-        Self { files, ring, arena, random, policy, load, is_stale, decision, debt, needed, unneeded, window }
+        let (load, is_stale, decision, debt, needed, unneeded, window, precedence) = Default::default();
+        Self {
+            files,
+            ring,
+            arena,
+            random,
+            policy,
+            load,
+            is_stale,
+            decision,
+            debt,
+            needed,
+            unneeded,
+            window,
+            precedence,
+        }
     }
 
     /// Renews the decision after producers have written `new_bytes`.
@@ -151,6 +167,9 @@ impl Sorter {
         load.is_saturated = self.files.scheduler.is_saturated() || self.policy.sorting == Sorting::WhenNeeded;
         // A flush divides about a third of the arena among the logs.
         load.has_room = self.files.scheduler.has_room_for_flush(self.arena.limit() / 3 / logs.len().max(1));
+        let consumed = sealed.consumed_bytes.load(Ordering::Relaxed);
+        load.consumers_go_first =
+            self.precedence.consumers_go_first(load.files > 0, consumed, self.files.scheduler.now());
         load.has_reached_max = self.policy.has_reached_max(&load, &self.load);
         self.measure_space(&mut load, &list);
         load.is_space_wanted |= sealed.space.must_sort(needed.0);

@@ -179,6 +179,11 @@ impl Scheduler {
         self.commits.average_bytes()
     }
 
+    /// The real time, by a monotonic clock.
+    pub(crate) fn now(&self) -> Duration {
+        self.clock.monotonic()
+    }
+
     /// Ends all pauses for good.
     pub(crate) fn stop(&self) {
         self.signal.stop();

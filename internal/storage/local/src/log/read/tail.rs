@@ -1,6 +1,6 @@
 //! Reads batches that are in no segment and not in memory: unsorted, postponed and replayed ones. It also reports their damage.
 
-use std::{io, ops::Range};
+use std::{io, ops::Range, sync::atomic::Ordering};
 
 use bytes::Bytes;
 use ottla_records::Offset;
@@ -53,6 +53,9 @@ pub(super) fn read(readers: &Readers, log: &LocalLog, request: ReadRequest) -> A
         readers.load_wanted_files(log.id, &mut run);
     }
     let (bytes, next) = read_run(readers, log, &run)?;
+    if run[0].bytes.is_none() {
+        readers.files.sealed.consumed_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+    }
     let more = next < bounds.high_watermark.min(request.end);
     // A run also ends where the sealed files end, and at a batch that has just been sealed or sorted. The rest is elsewhere then.
     let is_elsewhere =

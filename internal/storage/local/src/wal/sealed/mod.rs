@@ -16,7 +16,7 @@ use std::{
     path::{Path, PathBuf},
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -54,6 +54,8 @@ pub struct SealedFiles {
     /// Whether a checkpoint would probably release files.
     pub(crate) is_release_due: Arc<AtomicBool>,
     pub(crate) space: Arc<SealedSpace>,
+    /// All bytes that consumers have read from WAL files.
+    pub(crate) consumed_bytes: Arc<AtomicU64>,
 }
 
 /// A sealed file or a directory, by the number in its name.
@@ -72,9 +74,21 @@ impl fmt::Debug for SealedFiles {
 impl SealedFiles {
     /// Begins with an empty list, and keeps at most `max_open` files of `dir` open.
     pub fn new(disk: Arc<dyn Disk>, dir: PathBuf, max_open: usize) -> Self {
-        let (list, broker, rebuilds, sealing, is_release_due, space) = Default::default();
+        let (list, broker, rebuilds, sealing, is_release_due, space, consumed_bytes) = Default::default();
         let open = Arc::new(Mutex::new(LruCache::new(max_open.max(1))));
-        Self { permission: None, disk, dir, list, open, broker, rebuilds, sealing, is_release_due, space }
+        Self {
+            permission: None,
+            disk,
+            dir,
+            list,
+            open,
+            broker,
+            rebuilds,
+            sealing,
+            is_release_due,
+            space,
+            consumed_bytes,
+        }
     }
 
     /// Another handle to the same files and caches.
