@@ -79,43 +79,28 @@ fn a_burst_is_sorted_beside_a_light_load_without_stalling_it() {
     });
 }
 
-/// Writes 16 KB to 64 logs in turn, at this rate and for 12 s, on a disk with 20 MB/s.
-/// Returns for how long commits were stalled in the last 8 s, and the unsorted bytes.
-async fn paced_load(mb_per_second: u64) -> (Duration, u64) {
-    let options = Options { arena_bytes: 16 << 20, wal_file_bytes: 1 << 20, ..Options::default() };
-    let (disk, mut store) = open(&options);
-    disk.limit_writes(1000, 20_000_000);
-    let logs = Vec::from_iter((1..=64).map(|id| store.log(id)));
-    let bytes = batch(&"v".repeat(16_000), 1);
-    let start = Instant::now();
-    let mut ticks = interval(Duration::from_millis(64) / mb_per_second as u32);
-    let mut stalled = Duration::ZERO;
-    for four in logs.chunks(4).cycle().take_while(|_| start.elapsed().as_secs() < 12) {
-        ticks.tick().await;
-        let began = Instant::now();
-        append_to_all(&mut store, four, &bytes).await;
-        if start.elapsed().as_secs() >= 4 && began.elapsed().as_millis() > 4 {
-            stalled += began.elapsed();
+#[test]
+fn background_work_keeps_to_the_limits_that_the_first_stalls_have_shown() {
+    simulated(async || {
+        let options = Options { arena_bytes: 16 << 20, wal_file_bytes: 1 << 20, ..Options::default() };
+        let (disk, mut store) = open(&options);
+        disk.limit_writes(400, 20_000_000);
+        let logs = Vec::from_iter((1..=128).map(|id| store.log(id)));
+        let bytes = batch(&"v".repeat(16_000), 1);
+        let start = Instant::now();
+        let mut ticks = interval(Duration::from_millis(16));
+        let mut stalled = [Duration::ZERO; 2];
+        for four in logs.chunks(4).cycle().take(1200) {
+            ticks.tick().await;
+            let began = Instant::now();
+            append_to_all(&mut store, four, &bytes).await;
+            if began.elapsed().as_millis() > 4 {
+                stalled[usize::from(start.elapsed().as_secs() >= 8)] += began.elapsed();
+            }
         }
-    }
-    let unsorted = store.store.sorting_metrics().unsorted_bytes;
-    store.close();
-    (stalled, unsorted)
-}
-
-#[test]
-fn a_load_that_fits_twice_is_flushed_without_stalls() {
-    simulated(async || {
-        let (stalled, unsorted) = paced_load(8).await;
-        assert!(stalled < Duration::from_millis(160) && unsorted == 0, "{stalled:?}, {unsorted} bytes");
-    });
-}
-
-#[test]
-fn a_load_that_fits_only_once_is_postponed_without_stalls() {
-    simulated(async || {
-        let (stalled, unsorted) = paced_load(13).await;
-        assert!(stalled < Duration::from_millis(160) && unsorted > 40 << 20, "{stalled:?}, {unsorted} bytes");
+        assert!(stalled[0].as_millis() > 20 && stalled[1].as_millis() < 100, "{stalled:?}");
+        assert_eq!(store.store.sorting_metrics().unsorted_bytes, 0);
+        store.close();
     });
 }
 

@@ -95,7 +95,7 @@ impl CheckpointSchedule {
         self.changed_logs = changed_logs as u64;
         self.is_limited = is_limited;
         self.target.take_if(|target| *target <= sequence);
-        let logs_per_interval = if is_limited { 16 } else { 1000 };
-        self.earliest = now + self.interval * (changed_logs / logs_per_interval).clamp(1, 60) as u32;
+        let for_limits = if is_limited { (changed_logs / 16).min(16) } else { 0 };
+        self.earliest = now + self.interval * (changed_logs / 1000).max(for_limits).clamp(1, 60) as u32;
     }
 }

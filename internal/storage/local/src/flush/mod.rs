@@ -17,6 +17,7 @@
 mod bypassed_run;
 mod direct;
 mod index_writer;
+mod overruns;
 mod padded_logs;
 mod policy;
 mod precedence;
@@ -301,12 +302,16 @@ impl Flusher {
         let headroom = self.headroom(entries);
         let cost = due.iter().fold(Cost::default(), |sum, it| sum + Cost::of(it.bytes));
         let mut job = self.scheduler.job(cost, &headroom);
+        let is_limited = self.scheduler.is_limited();
         while job.is_paced()
             && let Some(Due { log, keep, bytes }) = due.pop()
         {
             let writer = writer_of(&log, self.writers.len());
             self.writers[writer].flush_log(&log, keep, &|| job.urgency())?;
             job.advance(Cost::of(bytes));
+        }
+        if is_limited && !due.is_empty() && headroom() == 0 {
+            self.sorter.overruns.note(self.scheduler.now());
         }
         flush_in_parallel(&mut self.writers, due)
     }

@@ -17,6 +17,7 @@ use ottla_storage_files::{
 };
 
 use super::{
+    overruns::Overruns,
     policy::{Decision, Load, Policy},
     precedence::Precedence,
     run_writer::RunWriter,
@@ -57,6 +58,7 @@ pub(crate) struct Sorter {
     unneeded: Option<u64>,
     window: Window,
     precedence: Precedence,
+    pub(super) overruns: Overruns,
 }
 
 /// The work that is left for the files before the sequence `end`. The next file and the next log are the last of their lists.
@@ -103,7 +105,8 @@ impl Sorter {
         random: Arc<dyn Random>,
         policy: Policy,
     ) -> Self {
-        let (load, is_stale, decision, debt, needed, unneeded, window, precedence) = Default::default();
+        let (load, is_stale, decision, debt, needed, unneeded, window, precedence, overruns) =
+            Default::default();
         Self {
             files,
             ring,
@@ -118,6 +121,7 @@ impl Sorter {
             unneeded,
             window,
             precedence,
+            overruns,
         }
     }
 
@@ -167,6 +171,9 @@ impl Sorter {
         load.is_saturated = self.files.scheduler.is_saturated() || self.policy.sorting == Sorting::WhenNeeded;
         // A flush divides about a third of the arena among the logs.
         load.has_room = self.files.scheduler.has_room_for_flush(self.arena.limit() / 3 / logs.len().max(1));
+        if self.overruns.go_on(self.files.scheduler.now()) {
+            load.has_room = Some(false);
+        }
         let consumed = sealed.consumed_bytes.load(Ordering::Relaxed);
         load.consumers_go_first =
             self.precedence.consumers_go_first(load.files > 0, consumed, self.files.scheduler.now());
@@ -180,7 +187,7 @@ impl Sorter {
     fn measure_space(&self, load: &mut Load, list: &[SealedFile]) {
         let space = &self.files.sealed.space;
         // An idle broker must not keep asking its disk.
-        let is_idle = !load.is_saturated && list.is_empty();
+        let is_idle = !load.is_saturated && load.has_room != Some(false) && list.is_empty();
         let usage = if is_idle { Ok(DiskUsage::of((u64::MAX, u64::MAX))) } else { self.files.usage() };
         let plan = |usage| DiskUsage { wal_file_len: self.policy.file_len, ..usage }.plan().sort;
         load.plan = usage.map(plan).unwrap_or_default();

@@ -19,6 +19,8 @@ const LARGE_COMMIT: u64 = 96 << 10;
 const HEAVY_RATE: u64 = 80 << 20;
 /// The disk counts as saturated for this much longer, so that a short pause starts no sorting.
 const SATURATED_FOR: Duration = Duration::from_millis(500);
+/// For this long, commits without a pause may be producers that catch up after a stall, rather than a flood.
+const CATCH_UP_TIME: Duration = Duration::from_millis(2500);
 /// A commit is stalled once it has taken this many times the average.
 const STALL_FACTOR: u64 = 4;
 
@@ -35,6 +37,8 @@ pub(super) struct Commits {
     average_interval_ns: AtomicU64,
     average_write_ns: AtomicU64,
     saturated_until_ns: AtomicU64,
+    /// What is left of [`CATCH_UP_TIME`]. Commits that follow a pause restore it.
+    catch_up_ns: AtomicU64,
     stalled_ns: AtomicU64,
 }
 
@@ -60,6 +64,9 @@ impl Commits {
         if average_bytes >= LARGE_COMMIT && average_write > average_interval / 2 {
             self.saturated_until_ns.store(now + SATURATED_FOR.as_nanos() as u64, Relaxed);
         }
+        let left = self.catch_up_ns.load(Relaxed);
+        let left = if write > interval / 5 * 4 { left.saturating_sub(interval) } else { left + interval };
+        self.catch_up_ns.store(left.min(CATCH_UP_TIME.as_nanos() as u64), Relaxed);
         let stalled = write.saturating_sub(STALL_FACTOR * average_write);
         self.stalled_ns.fetch_add(stalled, Relaxed);
         self.running.fetch_sub(1, Relaxed);
@@ -80,6 +87,11 @@ impl Commits {
     /// Whether large commits run for most of the time.
     pub(super) fn saturate_disk(&self, now: Duration) -> bool {
         now < Duration::from_nanos(self.saturated_until_ns.load(Relaxed))
+    }
+
+    /// Whether the disk limits the producers: commits have had no pauses for a while, or never had any.
+    pub(super) fn are_flood(&self) -> bool {
+        self.catch_up_ns.load(Relaxed) < WINDOW.as_nanos() as u64
     }
 
     pub(super) fn average_bytes(&self) -> u64 {

@@ -169,9 +169,11 @@ impl Scheduler {
         (self.commit_bytes() as usize + 1).next_multiple_of(PIECE)
     }
 
-    /// Whether a second write of each byte would slow the producers down. Commits that are spaced widely are large too.
+    /// Whether a second write of each byte would slow the producers down.
+    /// On a disk with known limits, commits are also large because they are spaced widely, or follow a stall.
     pub(crate) fn is_saturated(&self) -> bool {
-        self.commits.saturate_disk(self.clock.monotonic()) && self.has_room_for_flush(PIECE) != Some(true)
+        self.commits.saturate_disk(self.clock.monotonic())
+            && (self.commits.are_flood() || self.has_room_for_flush(PIECE) != Some(true))
     }
 
     /// The average length of the recent commits.
