@@ -3,6 +3,7 @@
 mod conflicts;
 mod groups;
 mod permissions;
+mod rest;
 mod transactions;
 
 use ottla_storage_memory::{MemoryOptions, MemoryStorage};
