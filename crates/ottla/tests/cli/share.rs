@@ -62,6 +62,17 @@ fn a_failed_write_costs_one_delivery_of_one_record() {
 }
 
 #[test]
+fn a_write_that_fails_halfway_repeats_no_record_that_the_file_has() {
+    let (_broker, shell) = start("seq 10001 10300", "");
+    shell.check("trap '' XFSZ; ulimit -f 1; ottla consume jobs --share g >out 2>/dev/null", "[exit 1]");
+    shell.check(
+        "n=$(wc -l <out); head -n $n out >all; ottla consume jobs --share g -q -n $((300 - n)) --idle 20s >>all
+        sort all | cmp - <(seq 10001 10300)",
+        "",
+    );
+}
+
+#[test]
 fn a_file_gets_batches_but_no_record_beyond_the_count() {
     // With this limit, a record that a command acquires in vain is lost at the second time.
     let (_broker, shell) = start("seq 1500", "share.delivery.count.limit=2");

@@ -6,6 +6,7 @@
 use std::{
     fs::File,
     io::{self, IsTerminal, Write},
+    ops::Range,
     os::{fd::AsFd, unix::fs::FileTypeExt},
     thread,
     time::{Duration, Instant},
@@ -49,6 +50,8 @@ pub struct Output<'a> {
     /// Not `Stdout`, which would search the bytes for newlines.
     file: File,
     buffer: Vec<u8>,
+    /// How many bytes the file has taken, including those of a write that has failed halfway.
+    written: u64,
     /// The last record since the last flush. All are from one partition, so its acknowledgement covers them.
     last: Option<Record>,
     /// Where the buffer's last record begins.
@@ -103,6 +106,7 @@ impl<'a> Output<'a> {
             may_be_read_afterwards: flags.count.is_some() || flags.until.is_some() || flags.idle.is_some(),
             interrupt: None,
             buffer: Vec::new(),
+            written: 0,
             last: None,
             decoder: Decoder::new(flags, template.as_ref().filter(|_| query.is_empty()), context)?,
             template,
@@ -130,6 +134,31 @@ impl<'a> Output<'a> {
     /// Whether it is a regular file, which no reader can block or close.
     pub fn is_file(&self) -> bool {
         self.file.metadata().is_ok_and(|it| it.is_file())
+    }
+
+    pub fn written(&self) -> u64 {
+        self.written
+    }
+
+    /// The value of [`written`](Self::written) from which a regular file has all records so far.
+    pub fn end(&self) -> u64 {
+        self.written + self.buffer.len() as u64
+    }
+
+    /// Writes a part of the buffer. Unlike `write_all`, it counts the bytes before a failure.
+    fn write(&mut self, mut part: Range<usize>) -> io::Result<()> {
+        while !part.is_empty() {
+            match self.file.write(&self.buffer[part.start..part.end]) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(len) => {
+                    part.start += len;
+                    self.written += len as u64;
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     /// Fails if the output refuses even an empty write. A file on a full disk does not.
@@ -241,7 +270,7 @@ impl Sink for Output<'_> {
         // A reader such as `head` takes all that the pipe has. It comes back for the last record only if it has used the others.
         let split = if self.awaits_reader { self.last_start } else { 0 };
         for part in [0..split, split..self.buffer.len()].into_iter().filter(|it| !it.is_empty()) {
-            self.file.write_all(&self.buffer[part]).map_err(Failure::output)?;
+            self.write(part).map_err(Failure::output)?;
             if self.awaits_reader {
                 self.wait_for_reader()?;
             }

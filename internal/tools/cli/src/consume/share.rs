@@ -166,18 +166,26 @@ impl Worker<'_> {
                 *locked_at = Instant::now();
             }
         };
-        thread::scope(|scope| {
+        let mut ends = Vec::with_capacity(count);
+        let outcome = thread::scope(|scope| {
             let (_printing, printed) = mpsc::channel();
             if *may_renew {
                 let started = thread::Builder::new().spawn_scoped(scope, move || renew_until(printed));
                 started.map_err(|error| Failure::other(format!("cannot start a thread: {error}")))?;
             }
-            batch.into_iter().try_for_each(|it| output.take(it))?;
+            for record in batch {
+                output.take(record)?;
+                ends.push(output.end());
+            }
             output.flush()?;
             output.wait_until_read()
-        })?;
-        unwritten.drain(..count).for_each(ShareRecord::accept);
-        received
+        });
+        // After a failure, a file keeps the records that it has taken whole. The group must not deliver them again.
+        let in_file =
+            if self.batch.is_file { ends.partition_point(|end| *end <= output.written()) } else { 0 };
+        let done = if outcome.is_ok() { count } else { in_file };
+        unwritten.drain(..done).for_each(ShareRecord::accept);
+        outcome.and(received)
     }
 
     /// Waits for a record. Returns `None` if the command should end instead.
