@@ -84,7 +84,7 @@ pub(crate) const QUEUE_TOPICS: Duration = Duration::from_secs(5);
 pub(crate) const DELIVERY: Duration = Duration::from_secs(1);
 /// The least time from one round of such appends to the next, except during a backlog. Each round costs two commits and an append.
 /// `queues/delivery/agenda.rs`
-pub(crate) const DELIVERY_LINGER: Duration = Duration::from_millis(10);
+pub(crate) const DELIVERY_LINGER: Duration = Duration::from_millis(15);
 /// In a cluster, finds such records of other brokers, if a topic has a schedule or takes dead letters. `queues/delivery/append.rs`
 pub(crate) const DELIVERY_POLL: Duration = Duration::from_millis(200);
 /// The same if no topic does.
