@@ -432,7 +432,8 @@ mod tests {
         for (age, failures, leader) in [(long, 0, Some(1)), (long, 1, Some(2)), (short, 0, None)] {
             let cluster = ottla_testing::Cluster::builder().nodes(2).topic("old", 1).topic("new", 1).start();
             cluster.move_leader("old", 0, 1);
-            let kafka = Kafka::builder([cluster.bootstrap_servers()]).metadata_max_age(age).build().unwrap();
+            let kafka =
+                Kafka::builder([cluster.address(1).to_string()]).metadata_max_age(age).build().unwrap();
             let metadata = &kafka.running().unwrap().metadata;
             let refresh = |topics: &[Arc<str>], failures| {
                 block_on(metadata.refresh(topics, kafka.deadline(), failures)).unwrap()

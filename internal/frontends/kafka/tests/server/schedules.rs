@@ -197,7 +197,7 @@ fn a_trickle_beside_many_waiting_routes_shares_its_rounds() {
     assert_eq!(bounds(&broker, "now", 0).high_watermark.0, 500);
     let mut times = timestamps(&broker, 500);
     assert!(times.iter().zip(&all).all(|(time, it)| *time >= it.2), "{times:?}");
-    // All records of a round have the same timestamp. The rounds are 10 ms apart.
+    // All records of a round have the same timestamp. The rounds are 15 ms apart.
     times.dedup();
     assert!(times.len() <= 60, "{times:?}");
 }
