@@ -6,7 +6,7 @@ use bytes::Bytes;
 use ottla_storage::{Appender, Disk};
 use ottla_storage_local::{KnownLogs, LocalLog, Options, Sorting};
 use ottla_testing_internal::{Image, SimDisk};
-use tokio::time::{Instant, interval, sleep};
+use tokio::time::{Instant, sleep};
 
 use crate::harness::{Store, batch, simulated};
 
@@ -75,31 +75,6 @@ fn a_burst_is_sorted_beside_a_light_load_without_stalling_it() {
         // The scheduler finds the limit of the disk by exceeding it a little.
         let stalled: Duration = waits.iter().filter(|wait| wait.as_millis() > 2).sum();
         assert!(stalled < burst_end.elapsed() / 15, "{stalled:?} of {:?}", burst_end.elapsed());
-        store.close();
-    });
-}
-
-#[test]
-fn background_work_keeps_to_the_limits_that_the_first_stalls_have_shown() {
-    simulated(async || {
-        let options = Options { arena_bytes: 16 << 20, wal_file_bytes: 1 << 20, ..Options::default() };
-        let (disk, mut store) = open(&options);
-        disk.limit_writes(400, 20_000_000);
-        let logs = Vec::from_iter((1..=128).map(|id| store.log(id)));
-        let bytes = batch(&"v".repeat(16_000), 1);
-        let start = Instant::now();
-        let mut ticks = interval(Duration::from_millis(16));
-        let mut stalled = [Duration::ZERO; 2];
-        for four in logs.chunks(4).cycle().take(1200) {
-            ticks.tick().await;
-            let began = Instant::now();
-            append_to_all(&mut store, four, &bytes).await;
-            if began.elapsed().as_millis() > 4 {
-                stalled[usize::from(start.elapsed().as_secs() >= 8)] += began.elapsed();
-            }
-        }
-        assert!(stalled[0].as_millis() > 20 && stalled[1].as_millis() < 100, "{stalled:?}");
-        assert_eq!(store.store.sorting_metrics().unsorted_bytes, 0);
         store.close();
     });
 }

@@ -17,7 +17,6 @@
 mod bypassed_run;
 mod direct;
 mod index_writer;
-mod overruns;
 mod padded_logs;
 mod policy;
 mod precedence;
@@ -310,9 +309,7 @@ impl Flusher {
             self.writers[writer].flush_log(&log, keep, &|| job.urgency())?;
             job.advance(Cost::of(bytes));
         }
-        if is_limited && !due.is_empty() && headroom() == 0 {
-            self.sorter.overruns.note(self.scheduler.now());
-        }
+        self.sorter.has_overrun |= is_limited && !due.is_empty() && headroom() == 0;
         flush_in_parallel(&mut self.writers, due)
     }
 }

@@ -17,7 +17,6 @@ use ottla_storage_files::{
 };
 
 use super::{
-    overruns::Overruns,
     policy::{Decision, Load, Policy},
     precedence::Precedence,
     run_writer::RunWriter,
@@ -58,7 +57,9 @@ pub(crate) struct Sorter {
     unneeded: Option<u64>,
     window: Window,
     precedence: Precedence,
-    pub(super) overruns: Overruns,
+    /// Whether a flush has missed its deadline during this flood, on a disk with known limits. Producers then wait for the flusher.
+    /// That lowers their rate, so the limits alone would still seem to leave room for it.
+    pub(super) has_overrun: bool,
 }
 
 /// The work that is left for the files before the sequence `end`. The next file and the next log are the last of their lists.
@@ -105,7 +106,7 @@ impl Sorter {
         random: Arc<dyn Random>,
         policy: Policy,
     ) -> Self {
-        let (load, is_stale, decision, debt, needed, unneeded, window, precedence, overruns) =
+        let (load, is_stale, decision, debt, needed, unneeded, window, precedence, has_overrun) =
             Default::default();
         Self {
             files,
@@ -121,7 +122,7 @@ impl Sorter {
             unneeded,
             window,
             precedence,
-            overruns,
+            has_overrun,
         }
     }
 
@@ -171,7 +172,8 @@ impl Sorter {
         load.is_saturated = self.files.scheduler.is_saturated() || self.policy.sorting == Sorting::WhenNeeded;
         // A flush divides about a third of the arena among the logs.
         load.has_room = self.files.scheduler.has_room_for_flush(self.arena.limit() / 3 / logs.len().max(1));
-        if self.overruns.go_on(self.files.scheduler.now()) {
+        self.has_overrun &= self.files.scheduler.is_flooded();
+        if self.has_overrun {
             load.has_room = Some(false);
         }
         let consumed = sealed.consumed_bytes.load(Ordering::Relaxed);

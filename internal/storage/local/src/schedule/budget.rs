@@ -16,6 +16,8 @@ use super::{
 const SPARE_RATE_MIN: f64 = (16 << 20) as f64;
 /// While work waits for the budget, the budget grows by about this part each second.
 const GROWTH: f64 = 0.25;
+/// Background work gets at least this part of the operations. Commits that cannot be spaced may exceed a limit that is too low.
+const OPERATIONS_SHARE_MIN: f64 = 0.2;
 /// Work may use what the limits have allowed in this much earlier time, because a thread sleeps longer than it asks.
 const CREDIT: Duration = Duration::from_millis(5);
 
@@ -48,7 +50,8 @@ impl Budget {
             Urgency::Now => f64::INFINITY,
         };
         let pause_max = time_for(cost.weight(), least_rate);
-        let for_limits = limits.map_or(Duration::ZERO, |limits| self.spend_rest(cost, limits - rates, now));
+        let for_limits =
+            limits.map_or(Duration::ZERO, |limits| self.spend_rest(cost, rest_of(limits, rates), now));
         let for_budget = self.spent_until.saturating_sub(now);
         let pause = for_budget.max(for_limits).min(pause_max);
         // Work that exceeds the budget leaves no debt, because the other work must finish too.
@@ -71,6 +74,11 @@ impl Budget {
         }
         pause
     }
+}
+
+/// What these commits leave of the limits.
+fn rest_of(limits: Cost, commits: Cost) -> Cost {
+    (limits - commits).max(Cost { bytes: 0.0, operations: OPERATIONS_SHARE_MIN * limits.operations })
 }
 
 /// How long this amount takes at this rate, which may be zero. No thread waits longer than a [`WINDOW`].

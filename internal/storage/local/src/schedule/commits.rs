@@ -19,7 +19,7 @@ const LARGE_COMMIT: u64 = 96 << 10;
 const HEAVY_RATE: u64 = 80 << 20;
 /// The disk counts as saturated for this much longer, so that a short pause starts no sorting.
 const SATURATED_FOR: Duration = Duration::from_millis(500);
-/// For this long, commits without a pause may be producers that catch up after a stall, rather than a flood.
+/// Very large commits, and those without a pause, show a backlog. For this long, a stall may have caused it, rather than a flood.
 const CATCH_UP_TIME: Duration = Duration::from_millis(2500);
 /// A commit is stalled once it has taken this many times the average.
 const STALL_FACTOR: u64 = 4;
@@ -37,7 +37,7 @@ pub(super) struct Commits {
     average_interval_ns: AtomicU64,
     average_write_ns: AtomicU64,
     saturated_until_ns: AtomicU64,
-    /// What is left of [`CATCH_UP_TIME`]. Commits that follow a pause restore it.
+    /// What is left of [`CATCH_UP_TIME`]. Commits without a backlog restore it.
     catch_up_ns: AtomicU64,
     stalled_ns: AtomicU64,
 }
@@ -65,7 +65,8 @@ impl Commits {
             self.saturated_until_ns.store(now + SATURATED_FOR.as_nanos() as u64, Relaxed);
         }
         let left = self.catch_up_ns.load(Relaxed);
-        let left = if write > interval / 5 * 4 { left.saturating_sub(interval) } else { left + interval };
+        let has_backlog = write > interval / 5 * 4 || bytes >= 4 * LARGE_COMMIT;
+        let left = if has_backlog { left.saturating_sub(interval) } else { left + interval };
         self.catch_up_ns.store(left.min(CATCH_UP_TIME.as_nanos() as u64), Relaxed);
         let stalled = write.saturating_sub(STALL_FACTOR * average_write);
         self.stalled_ns.fetch_add(stalled, Relaxed);
@@ -89,7 +90,7 @@ impl Commits {
         now < Duration::from_nanos(self.saturated_until_ns.load(Relaxed))
     }
 
-    /// Whether the disk limits the producers: commits have had no pauses for a while, or never had any.
+    /// Whether producers have had a backlog for a while, or from their start.
     pub(super) fn are_flood(&self) -> bool {
         self.catch_up_ns.load(Relaxed) < WINDOW.as_nanos() as u64
     }

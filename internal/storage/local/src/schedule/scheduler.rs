@@ -173,7 +173,12 @@ impl Scheduler {
     /// On a disk with known limits, commits are also large because they are spaced widely, or follow a stall.
     pub(crate) fn is_saturated(&self) -> bool {
         self.commits.saturate_disk(self.clock.monotonic())
-            && (self.commits.are_flood() || self.has_room_for_flush(PIECE) != Some(true))
+            && (self.is_flooded() || self.has_room_for_flush(PIECE) != Some(true))
+    }
+
+    /// Whether producers want more than they get, and not only because they catch up after a stall.
+    pub(crate) fn is_flooded(&self) -> bool {
+        self.commits.are_flood()
     }
 
     /// The average length of the recent commits.

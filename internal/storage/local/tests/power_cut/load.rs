@@ -176,9 +176,12 @@ pub fn load_with(options: &Options, seed: u64, logs: u64, appends: u64) -> Vec<L
 /// Runs the store on a disk that a kill left in the middle of a load.
 fn after_kill(options: &Options, load: &Load, random: &SeededRandom, steps: u64) -> Load {
     let ops = load.record.ops();
-    let is_commit =
-        |op: &Op| matches!(op, Op::Write { durable, at: 1.., .. } if *durable != options.is_buffered);
-    let commits: Vec<usize> = (ops.len() / 2..ops.len()).filter(|at| is_commit(&ops[*at])).collect();
+    let is_commit = |(op, path): (&Op, &Path)| {
+        let may_be_cached = !options.is_buffered && path.extension().is_some_and(|it| it == "wal");
+        matches!(op, Op::Write { durable, at: 1.., .. } if may_be_cached || *durable != options.is_buffered)
+    };
+    let second_half = load.record.iter().enumerate().skip(ops.len() / 2);
+    let commits = Vec::from_iter(second_half.filter_map(|(at, it)| is_commit(it).then_some(at)));
     let at = commits[random.next_u64() as usize % commits.len()];
     let disk = SimDisk::after_kill(&load.record, at, random.next_u64());
     let marks = ops[..at].iter().filter(|op| matches!(op, Op::Mark(_))).count();
