@@ -74,7 +74,7 @@ impl fmt::Display for Rates {
     }
 }
 
-/// What the processes of a cgroup have asked of a disk.
+/// The reads and writes of the processes in a cgroup.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiskUse {
     pub bytes_read: u64,

@@ -216,7 +216,7 @@ impl Context {
         filled.or_else(|failure| self.check_interrupted().and(Err(failure)))
     }
 
-    /// What the brokers have asked of the disk so far. `None` if the disk has no limits.
+    /// The reads and writes of the brokers so far. `None` if the disk has no limits.
     pub fn disk_use(&self) -> Result<Option<DiskUse>> {
         let limited = self.cgroups.as_ref().zip(self.device.as_ref());
         limited.map_or(Ok(None), |(cgroups, device)| cgroups.disk_use(device))

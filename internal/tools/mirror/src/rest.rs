@@ -20,7 +20,7 @@ use crate::{
 pub const PAUSE_MIN: Duration = Duration::from_secs(1);
 /// Each round without a change makes the rest this many times as long.
 const GROWTH: u32 = 3;
-/// What each topic, partition and group adds to the longest rest.
+/// Each topic, partition and group adds this time to the longest rest.
 const REST_PER_OBJECT: Duration = Duration::from_millis(5);
 const REST_MAX: Duration = Duration::from_secs(15);
 /// With a shorter retention, the source could delete records of a new partition soon after a rest.

@@ -76,7 +76,7 @@ impl Budget {
     }
 }
 
-/// What these commits leave of the limits.
+/// The part of the limits that these commits do not use.
 fn rest_of(limits: Cost, commits: Cost) -> Cost {
     (limits - commits).max(Cost { bytes: 0.0, operations: OPERATIONS_SHARE_MIN * limits.operations })
 }

@@ -37,7 +37,7 @@ pub(super) struct Commits {
     average_interval_ns: AtomicU64,
     average_write_ns: AtomicU64,
     saturated_until_ns: AtomicU64,
-    /// What is left of [`CATCH_UP_TIME`]. Commits without a backlog restore it.
+    /// The unused part of [`CATCH_UP_TIME`]. Commits without a backlog restore it.
     catch_up_ns: AtomicU64,
     stalled_ns: AtomicU64,
 }
@@ -99,7 +99,7 @@ impl Commits {
         self.average_bytes.load(Relaxed)
     }
 
-    /// What the commits cost in each second.
+    /// The cost of the commits per second.
     pub(super) fn rates(&self) -> Cost {
         self.recent.get() * WINDOW.as_secs_f64().recip()
     }

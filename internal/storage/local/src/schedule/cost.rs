@@ -1,4 +1,4 @@
-//! What work costs a disk. A rented disk limits its bytes and its operations separately.
+//! Counts the cost of disk work. A rented disk limits its bytes and its operations separately.
 
 use std::{
     ops::{Add, Mul, Sub},

@@ -36,7 +36,7 @@ const MEMORY: Duration = Duration::from_secs(600);
 /// A stall shows only one limit. The first guess for the other follows from the usual offer: 125 MB/s and 3,000 operations.
 const BYTES_PER_OPERATION: f64 = 125e6 / 3000.0;
 
-/// What is known about the disk.
+/// The measurements of the disk.
 #[derive(Debug, Default)]
 pub(super) struct Limits {
     period: Period,
@@ -107,7 +107,7 @@ impl Limits {
         self.last = Some(Measurement { at: now, rates: self.highest, hold });
     }
 
-    /// What all work together may cost in each second. `None` if the disk has shown no limit lately.
+    /// The highest cost per second for all work together. `None` if the disk has shown no limit lately.
     pub(super) fn at(&self, now: Duration) -> Option<Cost> {
         let Measurement { at, rates, hold } = self.last?;
         let holds = now.saturating_sub(at).div_duration_f64(hold);

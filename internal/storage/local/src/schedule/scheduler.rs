@@ -125,7 +125,7 @@ impl Scheduler {
         self.total.add(cost);
     }
 
-    /// What all work may cost in each second, if the disk has shown its limits. Under heavy load, only throughput counts.
+    /// The highest cost per second for all work, if the disk has shown its limits. Under heavy load, only throughput counts.
     fn limits(&self) -> Option<Cost> {
         let limits = self.known_limits.get();
         let is_known = limits.operations > 0.0 && !self.commits.are_idle(self.clock.monotonic());

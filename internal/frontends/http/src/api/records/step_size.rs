@@ -21,7 +21,7 @@ pub(super) struct StepSize {
     expansion: f64,
 }
 
-/// What the lines of a step have cost.
+/// The cost of the lines in a step.
 #[derive(Default)]
 pub(super) struct StepCost {
     /// The number of offsets that the step has passed in its batches, and the number of its lines.
