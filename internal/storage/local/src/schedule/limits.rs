@@ -3,12 +3,12 @@
 //! Such a disk is quick until its allowance of bytes or operations is used up, and then makes all work wait. The allowance is empty
 //! at each stall. So the work between two close stalls, divided by their distance, is the limit.
 //!
-//! A busy host or another program also causes stalls, and the result is then too low. So the limits rise again, and at last end.
-//! Each time the stalls return, the limits last longer.
+//! A stall does not count as far as [stolen time](super::stolen_time) explains it. Another program also causes stalls, and the
+//! result is then too low. So the limits rise again, and at last end. Each time the stalls return, the limits last longer.
 
 use std::{ops::Range, time::Duration};
 
-use super::cost::Cost;
+use super::{cost::Cost, stolen_time::StolenTime};
 
 /// The stalls that count. A longer one is a stop of the disk or of its host.
 const STALLS: Range<Duration> = Duration::from_millis(4)..Duration::from_millis(90);
@@ -43,6 +43,7 @@ pub(super) struct Limits {
     /// The highest rates that the disk has reached lately. Its limits are not below them.
     highest: Cost,
     last: Option<Measurement>,
+    stolen: StolenTime,
 }
 
 /// The time since a commit ended.
@@ -59,13 +60,22 @@ struct Period {
 #[derive(Clone, Copy, Debug)]
 struct Measurement {
     at: Duration,
-    rates: Cost,
     hold: Duration,
 }
 
 impl Limits {
     /// Notes the end of a commit that was `stalled` for this time. `total` is the cost of all work so far.
-    pub(super) fn note(&mut self, stalled: Duration, total: Cost, now: Duration) {
+    /// Only a stall asks for the `stolen` time.
+    pub(super) fn note(
+        &mut self,
+        mut stalled: Duration,
+        total: Cost,
+        now: Duration,
+        stolen: impl FnOnce() -> Duration,
+    ) {
+        if STALLS.contains(&stalled) {
+            stalled = self.stolen.subtract_from(stalled, stolen());
+        }
         let is_stall = STALLS.contains(&stalled);
         let period = &mut self.period;
         let time = now.saturating_sub(period.began);
@@ -93,7 +103,7 @@ impl Limits {
                 operations: known.bytes / BYTES_PER_OPERATION,
             };
             self.highest = known.max(guess);
-            self.last = Some(Measurement { at: now, rates: self.highest, hold: HOLDS.start });
+            self.last = Some(Measurement { at: now, hold: HOLDS.start });
             return;
         };
         // The work has probably reached the limit to which it came closer.
@@ -104,14 +114,14 @@ impl Limits {
         let raised = self.highest + (rates - self.highest) * RISE;
         self.highest = lowered.max(rates.min(raised)).max(LOWEST);
         let hold = if now < last.at + SERIES_GAP { last.hold } else { (2 * last.hold).min(HOLDS.end) };
-        self.last = Some(Measurement { at: now, rates: self.highest, hold });
+        self.last = Some(Measurement { at: now, hold });
     }
 
     /// The highest cost per second for all work together. `None` if the disk has shown no limit lately.
     pub(super) fn at(&self, now: Duration) -> Option<Cost> {
-        let Measurement { at, rates, hold } = self.last?;
+        let Measurement { at, hold } = self.last?;
         let holds = now.saturating_sub(at).div_duration_f64(hold);
-        (holds < HOLDS_UNTIL_END).then(|| rates * (MARGIN + (1.0 - MARGIN) * holds.powi(3)))
+        (holds < HOLDS_UNTIL_END).then(|| self.highest * (MARGIN + (1.0 - MARGIN) * holds.powi(3)))
     }
 }
 
@@ -131,6 +141,8 @@ mod tests {
         limits: Limits,
         total: Cost,
         now: Duration,
+        /// The share of the time that the host takes.
+        stolen_share: f64,
     }
 
     impl Disk {
@@ -139,7 +151,8 @@ mod tests {
             for _ in 0..count {
                 self.now += Duration::from_millis(ms);
                 self.total = self.total + rates * (ms as f64 / 1000.0);
-                self.limits.note(Duration::from_millis(stalled_ms), self.total, self.now);
+                let stolen = || self.now.mul_f64(self.stolen_share);
+                self.limits.note(Duration::from_millis(stalled_ms), self.total, self.now, stolen);
             }
         }
 
@@ -164,6 +177,15 @@ mod tests {
             let mut disk = Disk::default();
             disk.work(CLOUD, 20, ms, stalled_ms);
             assert_eq!(disk.limits_after(0), None, "{stalled_ms} of {ms} ms");
+        }
+    }
+
+    #[test]
+    fn only_stalls_beyond_the_stolen_time_show_limits() {
+        for (stalled_ms, has_limits) in [(8, false), (20, true)] {
+            let mut disk = Disk { stolen_share: 0.08, ..Disk::default() };
+            disk.work(CLOUD, 20, 100, stalled_ms);
+            assert_eq!(disk.limits_after(0).is_some(), has_limits, "{stalled_ms} ms");
         }
     }
 

@@ -7,6 +7,7 @@ mod job;
 mod limits;
 mod scheduler;
 mod signal;
+mod stolen_time;
 
 pub(crate) use self::{
     cost::Cost,

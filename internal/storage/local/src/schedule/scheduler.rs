@@ -25,6 +25,7 @@ use super::{
     cost::{Cost, SharedCost},
     limits::{Limits, without_margin},
     signal::Signal,
+    stolen_time,
 };
 
 /// Commits that can be spaced use at most this part of the disk's operations.
@@ -204,7 +205,7 @@ impl Drop for RunningCommit {
         let stalled = commits.end(self.cost, self.began, now);
         total.add(self.cost);
         if let Some(mut limits) = limits.try_lock() {
-            limits.note(stalled, total.get(), now);
+            limits.note(stalled, total.get(), now, stolen_time::since_boot);
             known_limits.set(limits.at(now).unwrap_or_default());
         }
     }
