@@ -13,6 +13,7 @@ use crate::compression::{CompressError, Compressor};
 use crate::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TimestampMs};
 use crate::memory::{Memory, OutOfMemory};
 use crate::varint;
+use crate::walk::{Header, Record};
 
 /// A record to add to a batch. By default, it has no timestamp, key, value or headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -189,17 +190,9 @@ impl BatchBuilder {
         }
         let (timestamp_delta, offset_delta) = self.deltas(record);
         self.bytes.reserve(size - self.bytes.len());
-        self.put_length(body);
-        self.bytes.push(0);
-        varint::write_i64(timestamp_delta, &mut self.bytes);
-        varint::write_i32(offset_delta, &mut self.bytes);
-        self.put_nullable(record.key);
-        self.put_nullable(record.value);
-        self.put_length(record.headers.len());
-        for header in record.headers {
-            self.put_nullable(Some(header.key.as_bytes()));
-            self.put_nullable(header.value);
-        }
+        put_length(body, &mut self.bytes);
+        let headers = record.headers.iter().map(|it| Header { key: it.key.as_bytes(), value: it.value });
+        put_body((timestamp_delta, offset_delta), record.key, record.value, headers, &mut self.bytes);
         debug_assert_eq!(self.bytes.len(), size, "the record has the computed size");
         self.header.max_timestamp = self.header.max_timestamp.max(record.timestamp);
         self.header.last_offset_delta = offset_delta;
@@ -282,21 +275,56 @@ impl BatchBuilder {
             .saturating_add(size_of_nullable(record.value))
             .saturating_add(headers)
     }
+}
 
-    fn put_nullable(&mut self, field: Option<&[u8]>) {
-        match field {
-            None => varint::write_i32(-1, &mut self.bytes),
-            Some(field) => {
-                self.put_length(field.len());
-                self.bytes.extend_from_slice(field);
-            }
+/// Appends a record of the batch with this header, in the format of an uncompressed batch.
+#[doc(hidden)]
+pub fn put_record(record: &Record<'_>, batch: &BatchHeader, to: &mut Vec<u8>) {
+    let timestamp_delta = record.timestamp.0.wrapping_sub(batch.base_timestamp.0);
+    let offset_delta = (record.offset.0 - batch.base_offset.0) as i32;
+    let start = to.len();
+    put_body((timestamp_delta, offset_delta), record.key, record.value, record.headers.clone(), to);
+    // The length comes first, but is known last.
+    let end = to.len();
+    put_length(end - start, to);
+    let length_bytes = to.len() - end;
+    to[start..].rotate_right(length_bytes);
+}
+
+/// Appends all of a record but its length.
+#[inline]
+fn put_body<'a>(
+    (timestamp_delta, offset_delta): (i64, i32),
+    key: Option<&[u8]>,
+    value: Option<&[u8]>,
+    headers: impl ExactSizeIterator<Item = Header<'a>>,
+    to: &mut Vec<u8>,
+) {
+    to.push(0);
+    varint::write_i64(timestamp_delta, to);
+    varint::write_i32(offset_delta, to);
+    put_nullable(key, to);
+    put_nullable(value, to);
+    put_length(headers.len(), to);
+    for header in headers {
+        put_nullable(Some(header.key), to);
+        put_nullable(header.value, to);
+    }
+}
+
+fn put_nullable(field: Option<&[u8]>, to: &mut Vec<u8>) {
+    match field {
+        None => varint::write_i32(-1, to),
+        Some(field) => {
+            put_length(field.len(), to);
+            to.extend_from_slice(field);
         }
     }
+}
 
-    fn put_length(&mut self, length: usize) {
-        // The length of the whole batch fits into 31 bits, so the length of each part does too.
-        varint::write_i64(length as i64, &mut self.bytes);
-    }
+fn put_length(length: usize, to: &mut Vec<u8>) {
+    // The length of the whole batch fits into 31 bits, so the length of each part does too.
+    varint::write_i64(length as i64, to);
 }
 
 fn size_of_nullable(field: Option<&[u8]>) -> usize {

@@ -6,6 +6,7 @@ use ottla_budget::{Reservation, Worker};
 use ottla_records::{
     BatchHeader, ConvertError, Offset, Record, RecordBatch, Records, TimestampMs, TimestampType,
     batch::{ATTRIBUTES_AT, COMPRESSION_MASK, HEADER_SIZE},
+    builder::put_record,
     crc::crc32c,
 };
 
@@ -44,7 +45,7 @@ impl Excerpt {
         if fits {
             self.index
                 .push(((record.offset.0 - self.header.base_offset.0) as i32, self.encoded.len() as u32));
-            encode(record, &self.header, &mut self.encoded);
+            put_record(record, &self.header, &mut self.encoded);
         }
         self.offsets.end = record.offset.0 + i64::from(fits);
         fits
@@ -129,39 +130,6 @@ impl Excerpt {
 /// A page counts five bytes for a header, and its two lengths can take ten.
 fn encoded_bytes_max(record: &Record<'_>) -> usize {
     page_bytes(record) + 5 * record.headers.len()
-}
-
-/// Appends a record of the batch with this header.
-fn encode(record: &Record<'_>, header: &BatchHeader, to: &mut Vec<u8>) {
-    let put_bytes = |bytes: Option<&[u8]>, to: &mut Vec<u8>| {
-        put_varint(bytes.map_or(-1, |it| it.len() as i64), to);
-        to.extend_from_slice(bytes.unwrap_or_default());
-    };
-    let start = to.len();
-    to.push(0);
-    put_varint(record.timestamp.0.wrapping_sub(header.base_timestamp.0), to);
-    put_varint(record.offset.0 - header.base_offset.0, to);
-    put_bytes(record.key, to);
-    put_bytes(record.value, to);
-    put_varint(record.headers.len() as i64, to);
-    for header in record.headers.clone() {
-        put_bytes(Some(header.key), to);
-        put_bytes(header.value, to);
-    }
-    // The length comes first, but is known last.
-    let end = to.len();
-    put_varint((end - start) as i64, to);
-    let length_bytes = to.len() - end;
-    to[start..].rotate_right(length_bytes);
-}
-
-fn put_varint(number: i64, to: &mut Vec<u8>) {
-    let mut rest = ((number << 1) ^ (number >> 63)) as u64;
-    while rest >= 0x80 {
-        to.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    to.push(rest as u8);
 }
 
 #[cfg(test)]
