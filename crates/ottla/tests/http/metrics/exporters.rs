@@ -17,7 +17,7 @@ use crate::{
     },
 };
 
-const PAGE: &str = include_str!("../../../../../docs/run/dashboards.md");
+const PAGE: &str = include_str!("../../../../../docs/reference/dashboards.md");
 
 /// The samples by their names with labels. Each must be unique, follow its own heading, and be in the manual.
 fn scrape(web: &Web, names: &str) -> HashMap<String, f64> {
