@@ -96,7 +96,7 @@ failover:
 proxy:
   values: { cluster: { enabled: true, database: *database }, mqtt: { enabled: true } }
   settings: { mqtt.listen: "PLAINTEXT://:1883" }
-# These cases take all examples of docs/start/kubernetes.md together, except one value.
+# These cases take all examples of docs/start/kubernetes.md and docs/reference/containers.md together, except one value.
 manual-single:
   manual_without: cluster
   settings: { mqtt.listen: "SASL_SSL://:8883" }
