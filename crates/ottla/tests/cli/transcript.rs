@@ -99,7 +99,7 @@ fn the_terminal_in_the_readme_is_true() {
 /// Runs the commands in the last column of a page's tables, in their order.
 #[test]
 fn the_counterparts_of_other_tools_run() {
-    for page in ["migrate/from-kafka-tools", "use/produce-consume"] {
+    for page in ["migrate/from-kafka-tools", "reference/produce-consume"] {
         let text = fs::read_to_string(format!("{ROOT}/../../docs/{page}.md")).unwrap();
         let cells = text.lines().filter_map(|line| Some(line.strip_suffix("` |")?.rsplit_once(" | `")?.1));
         let scripts: Vec<_> =
