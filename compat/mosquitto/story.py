@@ -1,6 +1,6 @@
 """Plays the random story of a seed against one broker. The steps depend only on the seed, never on the broker's answers.
 
-A story avoids the differences that docs/use/mqtt-mosquitto.md lists. The comments that begin with "On purpose" say where.
+A story avoids the differences that docs/reference/mqtt-mosquitto.md lists. The comments that begin with "On purpose" say where.
 """
 from __future__ import annotations
 

@@ -8,6 +8,7 @@ use ottla_cli::{
     terminal::{self, escaped, quoted},
 };
 use ottla_health::consumers::time_span;
+use ottla_server::exit;
 use ottla_storage::{Clock, SystemClock};
 use ottla_storage_bucket::cuts::show_time;
 use ottla_text::amounts::counted;
@@ -15,7 +16,7 @@ use ottla_text::amounts::counted;
 use crate::{
     args::DrillArgs,
     backup_server::{CommandError, DrillServer, Scratch},
-    bucket, storage,
+    bucket,
 };
 
 pub fn run(args: &DrillArgs) -> ExitCode {
@@ -23,7 +24,7 @@ pub fn run(args: &DrillArgs) -> ExitCode {
     terminal::clear_progress();
     match outcome.unwrap_or_else(|failure| Err(failure.into())) {
         Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::from(storage::DAMAGED),
+        Ok(false) => ExitCode::from(exit::DAMAGED),
         Err(error) => error.report(),
     }
 }

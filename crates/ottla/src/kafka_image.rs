@@ -9,7 +9,7 @@ use std::{
 
 use clap::Parser;
 use ottla_image::{Container, Entry, Findings, Meeting, Start};
-use ottla_server::config::EXIT_CODE;
+use ottla_server::exit;
 
 use crate::{
     glibc,
@@ -89,7 +89,7 @@ fn start(entry: Entry<'_>) -> ExitCode {
         ottla_image::prepare(&Container::of_process(), entry, &mut findings)
     else {
         findings.refusals.iter().for_each(|reason| STDERR.say(&format!("ottla: {reason}")));
-        return ExitCode::from(EXIT_CODE);
+        return ExitCode::from(exit::USAGE);
     };
     warn(&findings.warnings);
     service::ignore_children();
@@ -118,7 +118,7 @@ fn report(meeting: Meeting) {
         Meeting::Refusal(reason) => {
             STDERR.say(&format!("ottla: this new broker stops, because {reason}"));
             drop(FlushAtExit);
-            process::exit(EXIT_CODE.into());
+            process::exit(exit::USAGE.into());
         }
     }
 }

@@ -8,7 +8,7 @@ use std::{
     time::Duration,
 };
 
-use ottla_server::{Error, listener_security::reload_certificates};
+use ottla_server::{Error, exit, listener_security::reload_certificates};
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The unit sets this variable, because systemd decides about a restart only by the exit code.
@@ -57,8 +57,8 @@ pub fn report_ready() {
 pub fn exit_code(error: &Error, is_in_cluster: bool) -> u8 {
     match (error.exit_code(), error.may_pass(is_in_cluster)) {
         (code, _) if env::var_os(RESTART_CODES).is_none_or(|value| value != "1") => code,
-        (2, true) => 3,
-        (3 | 4, false) => 7,
+        (exit::USAGE, true) => exit::NO_LISTENER,
+        (exit::NO_LISTENER | exit::UNUSABLE, false) => exit::NEEDS_OPERATOR,
         (code, _) => code,
     }
 }

@@ -14,6 +14,7 @@ use ottla_server::{
     Error,
     bucket::Keys,
     config::{self, Flags, Machine},
+    exit::{self, DAMAGED, UNUSABLE},
 };
 use ottla_storage::{Clock, LogSettings, StoredSettings, SystemClock, SystemRandom, TopicRow};
 use ottla_storage_bucket::{
@@ -43,16 +44,10 @@ macro_rules! say {
     ($($line:tt)*) => { drop(writeln!(io::stdout(), $($line)*)) };
 }
 
-/// The exit code if the files cannot be read, are in use, or are not Ottla's. The same as for a broker that
-/// cannot use its data directory.
-const UNUSABLE: u8 = 4;
-/// The exit code if the check found a problem, or if nobody confirmed a repair.
-pub const DAMAGED: u8 = 6;
-
 /// The advice for a backup that cannot be restored.
 const SAVE_THE_REST: &str = "If you have no other backup, copy this one with `cp -a`, run `ottla storage repair` on the copy, and restore that";
 
-/// Runs the command and returns the exit code, as documented in `docs/run/operating.md`.
+/// Runs the command and returns the exit code.
 pub fn run(command: &StorageCommand) -> ExitCode {
     owner::inherit_privacy(command);
     let done = match command {
@@ -68,12 +63,12 @@ pub fn run(command: &StorageCommand) -> ExitCode {
             if key.bucket_key.is_some() =>
         {
             eprintln!("ottla: --bucket-key needs the URL of a continuous backup, such as file:///FOLDER");
-            return ExitCode::from(config::EXIT_CODE);
+            return ExitCode::from(exit::USAGE);
         }
         StorageCommand::Check { dir, .. } => check(dir.path(), |_| true).map(verdict),
         StorageCommand::Restore { at: Some(_), .. } => {
             eprintln!("ottla: --at needs the URL of a continuous backup, such as file:///FOLDER");
-            return ExitCode::from(config::EXIT_CODE);
+            return ExitCode::from(exit::USAGE);
         }
         StorageCommand::Restore { source, data, at: None, .. } => return run_restore(source, data),
         StorageCommand::Repair { dir, yes } => return run_repair(dir.path(), *yes),
@@ -151,7 +146,7 @@ fn back_up(data: &Path, target: &Path) -> ExitCode {
              backup in a folder, run the broker with --bucket file:///FOLDER, and copy that folder while the broker is stopped. \
              For a copy in clear text, run this command with OTTLA_SET_BUCKET_KEY_LOCATION=off in front"
         );
-        return ExitCode::from(config::EXIT_CODE);
+        return ExitCode::from(exit::USAGE);
     }
     if !may_copy(data, target) {
         return ExitCode::from(UNUSABLE);
@@ -355,8 +350,8 @@ fn run_deletion(data: &Path, topics: &[String], is_confirmed: bool) -> ExitCode 
     ExitCode::from(match error {
         DeletionError::Data(_) | DeletionError::Store(_) => UNUSABLE,
         DeletionError::Unconfirmed => DAMAGED,
-        DeletionError::Unknown(_) => 8,
-        _ => 1,
+        DeletionError::Unknown(_) => exit::NOT_FOUND,
+        _ => exit::FAILED,
     })
 }
 

@@ -18,7 +18,7 @@ use ottla_engine::{
     rules::{Mechanism, check_user_name},
     user_row,
 };
-use ottla_server::credentials;
+use ottla_server::{credentials, exit};
 use ottla_storage::{SecurityChange, SecurityRows, SecurityStore, StateStoreError, SystemRandom, UserRow};
 use ottla_storage_local::LocalStorageError;
 use ottla_storage_tools::{IdleState, IdleStateError};
@@ -56,15 +56,14 @@ enum UserError {
 }
 
 impl UserError {
-    /// The exit code, as documented in `docs/use/command-line.md`.
     fn exit_code(&self) -> u8 {
         match self {
-            Self::InUse(_) | Self::Create(..) | Self::Data(_) | Self::Store(_) => 4,
+            Self::InUse(_) | Self::Create(..) | Self::Data(_) | Self::Store(_) => exit::UNUSABLE,
             Self::Name | Self::ReservedName(_) | Self::Password(_) | Self::NotRunning | Self::NeedsBroker => {
-                2
+                exit::USAGE
             }
-            Self::Unknown(_) => 8,
-            Self::Full | Self::System(_) => 1,
+            Self::Unknown(_) => exit::NOT_FOUND,
+            Self::Full | Self::System(_) => exit::FAILED,
         }
     }
 }

@@ -14,10 +14,7 @@ use ottla_storage_cluster::{JoinError, database_errors};
 use ottla_storage_local::{LocalStorageError, RealDisk};
 use ottla_storage_objects::is_of_folder;
 
-use crate::{
-    config::{self, ConfigError},
-    declared_topics::NotCreated,
-};
+use crate::{config::ConfigError, declared_topics::NotCreated, exit};
 
 const BUCKET_ADVICE: &str = "; check --bucket, the credentials, and an endpoint such as AWS_ENDPOINT_URL";
 
@@ -141,12 +138,14 @@ impl Error {
         }
     }
 
-    /// The exit code of `ottla serve`, as documented in `docs/run/operating.md`.
+    /// The exit code of `ottla serve`, as listed in `docs/reference/exit-codes.md`.
     pub fn exit_code(&self) -> u8 {
         match self {
-            Self::Declared(error) if !error.is_of_storage() => config::EXIT_CODE,
-            Self::Config(_) | Self::NoStorage | Self::SecuredData(_) => config::EXIT_CODE,
-            Self::Listen(..) | Self::ListenMqtt(..) | Self::ListenHttp(..) | Self::ListenRegistry(..) => 3,
+            Self::Declared(error) if !error.is_of_storage() => exit::USAGE,
+            Self::Config(_) | Self::NoStorage | Self::SecuredData(_) => exit::USAGE,
+            Self::Listen(..) | Self::ListenMqtt(..) | Self::ListenHttp(..) | Self::ListenRegistry(..) => {
+                exit::NO_LISTENER
+            }
             Self::Data { .. }
             | Self::TemporaryDirectory { .. }
             | Self::Open(_)
@@ -157,9 +156,9 @@ impl Error {
             | Self::Declared(_)
             | Self::Admin(_)
             | Self::Mqtt(_)
-            | Self::Groups(_) => 4,
-            Self::Fault(_) | Self::Expelled(_) | Self::CopyIncomplete(_) => 5,
-            Self::System(_) | Self::Stalled(_) => 1,
+            | Self::Groups(_) => exit::UNUSABLE,
+            Self::Fault(_) | Self::Expelled(_) | Self::CopyIncomplete(_) => exit::FAULT,
+            Self::System(_) | Self::Stalled(_) => exit::FAILED,
         }
     }
 }

@@ -64,6 +64,8 @@ pub mod config;
 mod declared_topics;
 mod error;
 #[doc(hidden)]
+pub mod exit;
+#[doc(hidden)]
 pub mod http;
 #[doc(hidden)]
 pub mod listen;

@@ -2,16 +2,17 @@
 
 use std::{collections::HashMap, process::ExitCode};
 
+use ottla_server::exit::DAMAGED;
 use ottla_storage::TopicStore;
 use ottla_storage_cluster::{
     CheckReport, JoinError, check,
     meta::{Database, Lost},
     objects::IncarnationId,
 };
+use ottla_text::amounts::counted;
 use tokio::runtime::Builder;
 
 use super::{Config, ServeError};
-use crate::storage::DAMAGED;
 
 /// Prints the report. The exit code is that of `ottla storage check`.
 pub(super) fn run(config: &Config, reads_records: bool) -> Result<ExitCode, ServeError> {
@@ -43,7 +44,10 @@ pub(super) fn run(config: &Config, reads_records: bool) -> Result<ExitCode, Serv
         }
     }
     println!(
-        "Checked {logs} partitions: {segments} segments and {objects} other objects, with {bytes} bytes of records."
+        "Checked {}: {} and {}, with {bytes} bytes of records.",
+        counted(logs, "partition"),
+        counted(segments, "segment"),
+        counted(objects, "other object"),
     );
     if problems.is_empty() {
         println!(

@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 
 use ottla_cli::terminal::quoted;
+use ottla_server::exit::UNUSABLE;
 use ottla_storage::{Clock, SystemClock, SystemRandom};
 use ottla_storage_cluster::{JoinError, Move, objects::ObjectError};
 use ottla_text::amounts::counted;
@@ -10,7 +11,7 @@ use tokio::runtime::Builder;
 
 use super::{
     BUCKET, Config, ServeError,
-    import::{PROGRESS_INTERVAL, UNUSABLE, say},
+    import::{PROGRESS_INTERVAL, say},
 };
 
 /// Copies the records. Succeeds only if the cluster then uses the bucket.

@@ -7,6 +7,7 @@ use std::{
 };
 
 use ottla_records::LogId;
+use ottla_server::exit::{DAMAGED, UNUSABLE};
 use ottla_storage::{SystemClock, SystemRandom, TopicRow, TopicStore};
 use ottla_storage_cluster::{
     Loss, Repair, RepairError,
@@ -15,14 +16,10 @@ use ottla_storage_cluster::{
 };
 use tokio::runtime::Builder;
 
-use super::{
-    Config, ServeError,
-    import::{UNUSABLE, say},
-};
+use super::{Config, ServeError, import::say};
 use crate::{
     fail,
     repair::{confirm, explain_loss},
-    storage::DAMAGED,
 };
 
 /// Asks first, unless `is_confirmed`. The exit codes are those of `ottla storage repair`.

@@ -6,15 +6,13 @@ use std::{
     sync::Arc,
 };
 
+use ottla_server::exit::{DAMAGED, UNUSABLE};
 use ottla_storage::SystemRandom;
 use ottla_storage_cluster::{Stranded, StrandedError, objects::ObjectId};
 use tokio::runtime::Builder;
 
-use super::{
-    Config, ServeError,
-    import::{UNUSABLE, say},
-};
-use crate::{fail, repair::confirm, storage::DAMAGED};
+use super::{Config, ServeError, import::say};
+use crate::{fail, repair::confirm};
 
 /// Asks first, unless `is_confirmed`. The exit codes are those of a repair.
 pub(super) fn run(config: &Config, is_confirmed: bool) -> Result<ExitCode, ServeError> {

@@ -7,6 +7,7 @@
 mod apply;
 mod conditions;
 mod doctor;
+mod exit_codes;
 mod files;
 mod init;
 mod kafka_scripts;

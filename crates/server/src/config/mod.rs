@@ -259,7 +259,7 @@ impl fmt::Display for Place {
     }
 }
 
-/// An error in the configuration, with its place. The process then ends with [`EXIT_CODE`].
+/// An error in the configuration, with its place. The process then ends with [`USAGE`](crate::exit::USAGE).
 #[derive(Debug, Error)]
 #[error("{place}: {fault}")]
 pub struct ConfigError {
@@ -289,9 +289,6 @@ impl ConfigError {
         Self { fault: without_secrets(&self.fault), ..self }
     }
 }
-
-/// The exit code for an invalid configuration.
-pub const EXIT_CODE: u8 = 2;
 
 /// The access to the machine that the configuration needs.
 pub trait Host {

@@ -1,6 +1,6 @@
 //! The table of endpoints, with the broker of a cluster that runs each.
 //!
-//! `UPDATE_DOCS=1 cargo test -p ottla-http` writes it into `docs/run/http.md`.
+//! `UPDATE_DOCS=1 cargo test -p ottla-http` writes it into `docs/reference/http.md`.
 
 use std::pin::Pin;
 
@@ -85,7 +85,7 @@ impl Endpoint {
         PATCH "/api/v1/topics/{topic}" => topics::change, Any, Api, "changes settings, or adds partitions";
         DELETE "/api/v1/topics/{topic}" => topics::delete, Any, Api, "deletes a topic";
         GET "/api/v1/topics/{topic}/deletion" => topics::deletion, Any, Api, "[tells what is lost](../use/http-admin.md#delete-or-empty-a-topic) if you delete or empty a topic";
-        GET "/api/v1/deleted-topics" => deleted_topics::list, Any, Report, "lists the [deleted topics](../use/http-api.md#deleted-topics) that you can restore from the backup";
+        GET "/api/v1/deleted-topics" => deleted_topics::list, Any, Report, "lists the [deleted topics](http.md#deleted-topics) that you can restore from the backup";
         GET "/api/v1/topics/{topic}/partitions" => topics::partitions, Any, Api, "lists partitions with their offsets";
         GET "/api/v1/topics/{topic}/records" => records::read, Any, Api, "reads, searches, follows or downloads records";
         POST "/api/v1/topics/{topic}/records" => produce::native, Any, Produce, "appends records";
@@ -106,7 +106,7 @@ impl Endpoint {
         GET "/api/v1/groups/{group}/dead-letters" => dead_letters::list, Any, Api, "lists the open dead letters of a queue";
         POST "/api/v1/groups/{group}/dead-letters/resend" => dead_letters::resend, Any, Api, "sends the jobs of dead letters to their queue again";
         POST "/api/v1/groups/{group}/dead-letters/discard" => dead_letters::discard, Any, Api, "dismisses dead letters without retrying their jobs";
-        GET "/api/v1/topics/{topic}/scheduled" => scheduled::list, Any, Api, "[lists the waiting records](../use/schedules.md#over-http) of a topic with a schedule";
+        GET "/api/v1/topics/{topic}/scheduled" => scheduled::list, Any, Api, "[lists the waiting records](queues.md#over-http) of a topic with a schedule";
         DELETE "/api/v1/topics/{topic}/scheduled" => scheduled::cancel, Any, Api, "cancels the waiting records with one key, or all waiting records";
         GET "/api/v1/waiting-records" => waiting::list, Any, Api, "counts the scheduled records and dead letters that have not reached their topics";
         POST "/api/v1/queues/{group}/receive" => jobs::receive, Any, Jobs, "waits for jobs, and locks them for a [worker](../use/queue-workers.md)";
@@ -134,7 +134,7 @@ impl Endpoint {
         GET "/api/v1/permissions/own" => permissions::own, Any, Api, "the `operations` that you may do with the resource of a `resource_type` and `name`; without a name, with any such resource";
         GET "/api/v1/quotas" => quotas::list, Any, Api, "lists [quotas](../use/http-admin.md#quotas)";
         PATCH "/api/v1/quotas" => quotas::change, Any, Api, "sets or removes quotas";
-        GET "/api/v1/mqtt/sessions" => operator::sessions, Any, Api, "lists [MQTT sessions](../use/mqtt-devices.md#over-http)";
+        GET "/api/v1/mqtt/sessions" => operator::sessions, Any, Api, "lists [MQTT sessions](mqtt.md#over-http)";
         GET "/api/v1/mqtt/sessions/{user}/{client}" => operator::session, Any, Api, "a session with its subscriptions";
         DELETE "/api/v1/mqtt/sessions/{user}/{client}" => operator::delete_session, Any, Api, "deletes a session, and closes its connection";
         DELETE "/api/v1/mqtt/sessions/{user}/{client}/connection" => operator::kick, Any, Api, "closes the connection of a session";
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn the_page_has_the_table() {
         const HEAD: &str = "| request | what it does |\n|---|---|\n";
-        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/run/http.md");
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/reference/http.md");
         let page = fs::read_to_string(path).unwrap();
         let (before, rest) = page.split_once(HEAD).unwrap();
         let rows = Endpoint::TABLE.iter().map(|it| format!("| `{} {}` | {} |\n", it.method, it.path, it.doc));

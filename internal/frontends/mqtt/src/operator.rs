@@ -1,4 +1,4 @@
-//! Answers an operator's calls about sessions and retained messages. `docs/use/mqtt-devices.md` describes the JSON.
+//! Answers an operator's calls about sessions and retained messages. `docs/reference/mqtt.md` describes the JSON.
 
 use std::collections::BTreeMap;
 

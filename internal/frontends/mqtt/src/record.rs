@@ -1,4 +1,4 @@
-//! Converts messages to records, and records to messages. `docs/use/mqtt.md` has the table.
+//! Converts messages to records, and records to messages. `docs/reference/mqtt.md` has the table.
 
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 

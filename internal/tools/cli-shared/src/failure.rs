@@ -8,22 +8,22 @@ use ottla_text::urls::without_secrets;
 /// The result of a command, or of one of its steps.
 pub type Result<T = (), E = Failure> = std::result::Result<T, E>;
 
-/// The exit codes, as listed in `docs/use/command-line.md`. The broker uses 4 and 5.
+/// The exit codes. Their comments become `docs/reference/exit-codes.md`. The broker uses 4 and 5.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Exit {
-    /// Everything was done, or the reader closed the output.
+    /// Everything was done, or the program that reads the output closed the pipe.
     Success = 0,
-    /// A failure that has no code of its own.
+    /// The failure has no code of its own. For example, the broker refused a change.
     Failed = 1,
     /// A flag, a setting or the input is wrong.
     Usage = 2,
-    /// The cluster cannot be reached, or did not answer in time.
+    /// The cluster cannot be reached, or did not answer in time. A change may still have been made.
     Unreachable = 3,
-    /// The doctor found a problem, or nobody confirmed a change.
+    /// `doctor` found a problem, nobody confirmed a change, or an open transaction hid records from `consume`.
     NeedsAttention = 6,
     /// Authentication failed, or a permission is missing.
     Denied = 7,
-    /// A topic, partition, group, user or setting does not exist.
+    /// A topic, partition, group, user, schema or setting does not exist.
     NotFound = 8,
     /// Ctrl-C ended the work early.
     Interrupted = 130,

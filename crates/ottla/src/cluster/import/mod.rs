@@ -34,15 +34,16 @@ use std::{
     time::Duration,
 };
 
-use ottla_server::config::{Conversion, Flags, Machine};
+use ottla_server::{
+    config::{Conversion, Flags, Machine},
+    exit::UNUSABLE,
+};
 use ottla_text::amounts::counted;
 
 use self::{check::Verdict, copier::Target, old_broker::OldBroker};
 use super::{ServeError, expect_cluster};
 use crate::fail;
 
-/// The exit code if the directory or the cluster cannot be used, as for a broker.
-pub(super) const UNUSABLE: u8 = 4;
 /// The time between two lines about a long topic.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 

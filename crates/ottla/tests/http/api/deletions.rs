@@ -87,6 +87,6 @@ fn groups_queues_and_shorter_retentions_are_logged_with_the_time_for_a_restore()
     ];
     assert_eq!(lines.len(), expected.len(), "{log}");
     for (line, what) in lines.into_iter().zip(expected) {
-        assert!(line.contains(what) && line.contains("restore with --at 20"), "{line}");
+        assert!(line.contains(what) && line.contains("storage undelete --at 20"), "{line}");
     }
 }

@@ -1,4 +1,4 @@
-//! A backup and its restore on a mock with the habits of each provider in `docs/run/buckets.md`.
+//! A backup and its restore on a mock with the habits of each provider in `docs/reference/buckets.md`.
 
 use std::{fs, process::Stdio};
 

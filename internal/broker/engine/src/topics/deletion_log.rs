@@ -51,7 +51,8 @@ impl Requester {
 impl fmt::Display for Requester {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.origin)?;
-        self.before.map_or(Ok(()), |time| write!(f, " (to undo it, restore with --at {time:.3})"))
+        self.before
+            .map_or(Ok(()), |time| write!(f, " (to get records back: ottla storage undelete --at {time:.3})"))
     }
 }
 

@@ -324,7 +324,7 @@ pub static BROKER: &[Setting] = &[
         .doc("The interval between checks for segments that retention can delete, in milliseconds."),
     Setting::new("log.retention.disk.percent", Kind::Int, None).valid(Valid::Between(1, 99)).doc(
         "The most that the disk of the data directory may hold, in percent of its size. When it holds more, the \
-         broker [deletes old segments](../run/unread-records.md#when-the-disk-is-full), whatever their `retention.ms` and `retention.bytes` say. \
+         broker [deletes old segments](monitoring.md#when-the-disk-is-full), whatever their `retention.ms` and `retention.bytes` say. \
          The broker also rolls segments before they reach `segment.bytes`, so even the newest records can go. \
          It spares what queues and live groups have not read, and refuses a topic whose backlog fills the disk. \
          Topics without `delete` in their `cleanup.policy` keep their records. New files of other programs count \
@@ -392,7 +392,7 @@ pub static BROKER: &[Setting] = &[
         .valid(Valid::AtLeast(0))
         .doc("The maximum number of incremental fetch sessions (KIP-227) that the broker keeps."),
     broker("message.max.bytes", Kind::Int, "1048588").valid(Valid::AtLeast(0)).dynamic().doc(
-        "The `max.message.bytes` of topics that do not set it. Values above the [limit for batches](../run/operating.md#limits) \
+        "The `max.message.bytes` of topics that do not set it. Values above the [limit for batches](limits.md#requests) \
          count as that limit.",
     ),
     broker("min.insync.replicas", Kind::Int, "1")
@@ -471,7 +471,7 @@ pub static BROKER: &[Setting] = &[
     broker("sasl.oauthbearer.sub.claim.name", Kind::String, "sub")
         .doc("The claim with the name of the user."),
     Setting::new("sasl.oauthbearer.user.prefix", Kind::String, None).doc(
-        "A text that the broker puts before the user name of each token, so that [no token names another user](../run/security.md#keep-user-names-apart). Without it, the broker refuses such a token. An empty text lets it log in as that user.",
+        "A text that the broker puts before the user name of each token, so that [no token names another user](security.md#keep-user-names-apart). Without it, the broker refuses such a token. An empty text lets it log in as that user.",
     ),
     broker("socket.request.max.bytes", Kind::Int, "104857600").valid(Valid::AtLeast(1)).doc(
         "The maximum size of a request, in bytes. It is at most 100 MiB.",
@@ -504,7 +504,7 @@ pub static BROKER: &[Setting] = &[
     ),
     broker("ssl.principal.shared.names", Kind::Boolean, "false").doc(
         "Whether a certificate and a password with the same name belong to the same user. Otherwise the broker \
-         [refuses a certificate](../run/security.md#keep-user-names-apart) that the mapping rules name like a super user, or like a user with a password.",
+         [refuses a certificate](security.md#keep-user-names-apart) that the mapping rules name like a super user, or like a user with a password.",
     ),
     Setting::new("ssl.truststore.certificates", Kind::Password, None)
         .doc("The certificates of the authorities that sign those of clients, in PEM, instead of `ssl.truststore.location`."),
@@ -574,7 +574,7 @@ pub static BROKER: &[Setting] = &[
          died. The broker then refuses records after 20 s without its bucket. `--failover` sets it too.",
     ),
     broker("bucket.history.ms", Kind::Long, "86400000").valid(Valid::AtLeast(0))
-        .doc("How far a restore can [go back](../run/backup.md#go-back-in-time). The bucket keeps deleted records for this long, plus [up to 42 hours](../run/backup.md#deleted-records)."),
+        .doc("How far a restore can [go back](../run/backup.md#go-back-in-time). The bucket keeps deleted records for this long, plus [up to 42 hours](backup.md#deleted-records)."),
     broker("bucket.instance.role", Kind::Boolean, "false")
         .doc("Whether the broker gets its credentials for `bucket.url` from the metadata service of its machine in AWS, Google Cloud or Azure."),
     broker("bucket.interval.ms", Kind::Int, "5000").valid(Valid::AtLeast(100))
@@ -618,17 +618,17 @@ pub static BROKER: &[Setting] = &[
         "How often brokers measure their traffic and check the [balance](../run/balance.md). Give all brokers the same value.",
     ),
     Setting::new("cluster.bucket", Kind::String, None)
-        .doc("The bucket of a [cluster](../run/cluster.md), as `s3://BUCKET/PREFIX`, `gs://…` or `az://…`. `--bucket` sets it too. Without it, the database keeps the records, and [three defaults differ](../run/postgres-alone.md#settings)."),
+        .doc("The bucket of a [cluster](../run/cluster.md), as `s3://BUCKET/PREFIX`, `gs://…` or `az://…`. `--bucket` sets it too. Without it, the database keeps the records, and [three defaults differ](cluster.md#defaults-without-a-bucket)."),
     broker("cluster.bucket.instance.role", Kind::Boolean, "false")
         .doc("Whether the broker gets its credentials for the bucket from the metadata service of its machine in AWS, Google Cloud or Azure."),
     Setting::new("cluster.bucket.takeover", Kind::String, None).dynamic()
-        .doc("The code with which a broker on a [restored or moved database](../run/cluster.md#back-up-and-restore) takes over the bucket. A refused broker prints it, and needs it at its start. The condition `takeover-unconfirmed` names one too, which needs no restart. Each code works once."),
+        .doc("The code with which a broker on a [restored or moved database](../run/cluster-backup.md) takes over the bucket. A refused broker prints it, and needs it at its start. The condition `takeover-unconfirmed` names one too, which needs no restart. Each code works once."),
     Setting::new("cluster.database", Kind::Password, None).doc(
         "The database of a [cluster](../run/cluster.md), as `postgres://USER:PASSWORD@HOST/DATABASE`. With it, the broker uses no \
          data directory. `--cluster` sets it too.",
     ),
     broker("cluster.deletion.delay.ms", Kind::Long, "172800000").valid(Valid::AtLeast(1000)).doc(
-        "How long an object stays in the bucket after it was merged or has expired. A [backup](../run/cluster.md#back-up-and-restore) of the \
+        "How long an object stays in the bucket after it was merged or has expired. A [backup](../run/cluster-backup.md) of the \
          database is usable for this long. If brokers differ, the longest delay counts.",
     ),
     broker("cluster.inline.bytes.per.second", Kind::Size, "33554432").valid(Valid::AtLeast(0)).doc(
@@ -689,7 +689,7 @@ pub static BROKER: &[Setting] = &[
          With less than 512 MiB for the process, the default is [lower](../run/operating.md#memory).",
     ),
     Setting::new("metrics.security", Kind::String, None).valid(Valid::OneOf(&["tls", "password", "encrypted", "none"])).doc(
-        "Replaces `http.security` for `/metrics`, which then also answers to [service names](../run/http.md#open-only-the-metrics-or-the-registry).",
+        "Replaces `http.security` for `/metrics`, which then also answers to [service names](http.md#open-only-the-metrics-or-the-registry).",
     ),
     broker("mqtt.events.topic", Kind::String, "").doc(
         "The topic that gets a record for each [connect and disconnect](../use/mqtt-devices.md#record-connects-and-disconnects) of an MQTT client.",
@@ -713,7 +713,7 @@ pub static BROKER: &[Setting] = &[
     ),
     broker("mqtt.topic", Kind::String, "mqtt").doc("The topic for the MQTT messages that match no route."),
     broker("mqtt.websocket.origins", Kind::String, "").doc(
-        "The sites whose pages may [connect over WebSocket](../use/mqtt.md#browsers) without a password, such as \
+        "The sites whose pages may [connect over WebSocket](mqtt.md#browsers) without a password, such as \
          `https://panel.example`, separated by commas. `*` allows all.",
     ),
     broker("registry.listen", Kind::String, "off").doc(
@@ -722,7 +722,7 @@ pub static BROKER: &[Setting] = &[
     ),
     Setting::new("registry.security", Kind::String, None).valid(Valid::OneOf(&["tls", "password", "encrypted", "none"])).doc(
         "Replaces `http.security` on the ports of `registry.listen`, which then also answer to \
-         [service names](../run/http.md#open-only-the-metrics-or-the-registry).",
+         [service names](http.md#open-only-the-metrics-or-the-registry).",
     ),
     Setting::new("schema.registry.url", Kind::Password, None).doc(
         "Another schema registry, through which the console decodes records instead of the broker's own. The URL may \
@@ -737,7 +737,7 @@ pub static BROKER: &[Setting] = &[
          off; reads still detect damage. A cluster then only looks for missing objects.",
     ),
     broker("secured.data", Kind::String, "protect").valid(Valid::OneOf(&["protect", "open", "forget"])).doc(
-        "What a start without authentication does with [secured data](../run/security.md#secured-data-stays-secured). \
+        "What a start without authentication does with [secured data](security.md#secured-data-stays-secured). \
          `protect`: it fails. `open`: it serves the data, as with `--insecure`. `forget`: later starts do so too.",
     ),
     Setting::new("ssl.key.location", Kind::String, None)
@@ -757,6 +757,6 @@ pub static BROKER: &[Setting] = &[
          512 MiB for the page cache always does so. By default, the ring has 5 % of the file system, from 32 MiB to \
          1 GiB, and sealed files come on top.",
     ),
-    broker("queue.max.dead.letter.topics", Kind::Int, "1000").valid(Valid::AtLeast(0)).dynamic().doc("How many [dead-letter topics](../use/queues.md#the-default-dead-letter-topic) the broker creates for share groups that name none. The letters of further groups wait."),
+    broker("queue.max.dead.letter.topics", Kind::Int, "1000").valid(Valid::AtLeast(0)).dynamic().doc("How many [dead-letter topics](queues.md#the-default-dead-letter-topic) the broker creates for share groups that name none. The letters of further groups wait."),
     broker("queue.waiting.bytes", Kind::Size, "4294967296").valid(Valid::AtLeast(1)).dynamic().doc("How much the scheduled records and dead letters may take in the database while they wait."),
 ];

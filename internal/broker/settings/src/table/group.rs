@@ -42,7 +42,7 @@ pub static GROUP: &[Setting] = &[
     Setting::new(DEAD_LETTERS_TOPIC, Kind::String, None)
         .dynamic()
         .valid(Valid::TopicName)
-        .doc("The topic for the [dead letters](../use/queues.md#dead-letters) of this share group. By default, the broker [creates one](../use/queues.md#the-default-dead-letter-topic). With an empty name, the group drops its failed jobs, as in Kafka."),
+        .doc("The topic for the [dead letters](../use/queues.md#dead-letters) of this share group. By default, the broker [creates one](queues.md#the-default-dead-letter-topic). With an empty name, the group drops its failed jobs, as in Kafka."),
     group("share.assignment.interval.ms", Kind::Int, "1000")
         .valid(Valid::AtLeast(0))
         .stored_only()

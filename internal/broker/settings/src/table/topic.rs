@@ -52,12 +52,12 @@ pub static TOPIC: &[Setting] = &[
         .doc("Whether each key must name a schema of the broker's registry; see [validation](../use/schema-validation.md)."),
     topic(validation::KEY_STRATEGY, Kind::String, validation::BY_TOPIC)
         .valid(Valid::OneOf(validation::STRATEGIES))
-        .doc("The [subjects](../use/schema-validation.md#subjects) whose schemas a validated key may have."),
+        .doc("The [subjects](schemas.md#subjects) whose schemas a validated key may have."),
     topic(validation::VALUES, Kind::Boolean, "false")
         .doc("Whether each value must name a schema of the broker's registry; see [validation](../use/schema-validation.md)."),
     topic(validation::VALUE_STRATEGY, Kind::String, validation::BY_TOPIC)
         .valid(Valid::OneOf(validation::STRATEGIES))
-        .doc("The [subjects](../use/schema-validation.md#subjects) whose schemas a validated value may have."),
+        .doc("The [subjects](schemas.md#subjects) whose schemas a validated value may have."),
     topic("delete.retention.ms", Kind::Long, "86400000")
         .valid(Valid::AtLeast(0))
         .broker(&["log.cleaner.delete.retention.ms"])
@@ -68,7 +68,7 @@ pub static TOPIC: &[Setting] = &[
     ),
     topic(DEAD_LETTERS_ENABLE, Kind::Boolean, "false").doc("Whether share groups may send their [dead letters](../use/queues.md#dead-letters) to this topic."),
     Setting::new(LETTER_GROUP, Kind::String, None).dynamic().doc(
-        "The share group whose [default dead-letter topic](../use/queues.md#the-default-dead-letter-topic) this is, \
+        "The share group whose [default dead-letter topic](queues.md#the-default-dead-letter-topic) this is, \
          with percent-encoding. The broker sets it, and it never changes.",
     ),
     Setting::new(LETTER_SOURCES, Kind::List, None).dynamic().doc(
@@ -149,7 +149,7 @@ pub static TOPIC: &[Setting] = &[
         .broker(&["message.max.bytes"])
         .doc(
             "The maximum size of a record batch as the producer sends it, compressed or not, in bytes. \
-             Values above the [limit for batches](../run/operating.md#limits) count as that limit.",
+             Values above the [limit for batches](limits.md#requests) count as that limit.",
         ),
     topic("message.downconversion.enable", Kind::Boolean, "true")
         .broker(&["log.message.downconversion.enable"])
@@ -248,11 +248,11 @@ pub static TOPIC: &[Setting] = &[
          one of these groups has not read. `log.retention.disk.percent` then leaves the topic alone.",
     ),
     topic(WAIT_FOR_QUEUES, Kind::Boolean, "false").doc(
-        "Whether retention and compaction [keep the records](../use/queues.md#keep-unfinished-jobs) that a share \
+        "Whether retention and compaction [keep the records](queues.md#keep-unfinished-jobs) that a share \
          group has not finished. `log.retention.disk.percent` then leaves the topic alone.",
     ),
     topic(SCHEDULE_KEEP_PARTITION, Kind::Boolean, "false").doc(
-        "Whether a scheduled record [keeps the partition](../use/schedules.md#partitions) that its producer has chosen. \
+        "Whether a scheduled record [keeps the partition](queues.md#partitions) that its producer has chosen. \
          Otherwise its key selects the partition in the target, as in Java's producer.",
     ),
     Setting::new(SCHEDULE_TARGET, Kind::String, None).dynamic().valid(Valid::TopicName).doc(

@@ -20,7 +20,7 @@ rows! {
         severity: Warning,
         meaning: "the data of a single broker comes from a backup, from a copy of a running broker's directory, or \
                   from a snapshot with `--from-snapshot`. The case says [how old it \
-                  is](../run/bucket-mistakes.md#after-a-restore) (25 hours from each start, on the first day)",
+                  is](bucket-mistakes.md#after-a-restore) (25 hours from each start, on the first day)",
         what: "The broker's data was restored from a backup.",
         why: "It lacks any change after the restore point. All alerts from before the restore have ended, and the \
               broker reports again the faults that remain.",
@@ -147,7 +147,7 @@ rows! {
     BACKUP_HAS_DELETED_RECORDS {
         code: "backup-has-deleted-records",
         severity: Warning,
-        meaning: "a new backup has begun although the broker [could not erase](../run/backup.md#deleted-records) all \
+        meaning: "a new backup has begun although the broker [could not erase](backup.md#deleted-records) all \
                   deleted records (25 hours)",
         what: "The new backup may contain deleted records.",
         why: "The broker could not erase them from its files first, and has begun the backup anyway.",

@@ -88,7 +88,7 @@ rows! {
     TAKEOVER_UNCONFIRMED {
         code: "takeover-unconfirmed",
         severity: Warning,
-        meaning: "the tables [come from another database](../run/cluster.md#confirm-a-copy), or nothing shows that \
+        meaning: "the tables [come from another database](cluster.md#confirm-a-copy), or nothing shows that \
                   they are the original. The cluster deletes no objects meanwhile. Or a database that lacks commits \
                   has taken over without a code, and older objects stay for a week",
         what: "The database may be a copy, so the cluster keeps objects that it would delete.",

@@ -99,9 +99,9 @@ rows! {
                   created again. It lasts 25 hours, across restarts",
         what: "Records were deleted or skipped before they were read.",
         why: "The group does not get them any more.",
-        fix: "Raise the limit that has deleted them, or name the group in the topic's retention.wait.for.groups. A \
-              backup may still have them. To read skipped records, reset the offsets that the broker's log names. This \
-              shows what remains:",
+        fix: "Raise the limit that has deleted them, or name the group in the topic's retention.wait.for.groups. \
+              `ottla storage undelete` with --at and --as gets them back from a continuous backup. To read skipped \
+              records, reset the offsets that the broker's log names. This shows what remains:",
         found_after_start: false,
         command: DESCRIBE,
         ends_after: AFTER_LOSS,

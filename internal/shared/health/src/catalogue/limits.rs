@@ -61,7 +61,7 @@ rows! {
     MEMORY_PRESSURE {
         code: "memory-pressure",
         severity: Warning,
-        meaning: "the broker [delays or refuses work](../run/operating.md#near-the-limit), because its container or \
+        meaning: "the broker [delays or refuses work](operating.md#near-the-memory-limit), because its container or \
                   machine is almost out of memory (1 minute)",
         what: "The container or machine is almost out of memory.",
         why: "The broker delays or refuses new work, so that the system does not kill it.",

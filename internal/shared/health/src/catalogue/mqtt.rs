@@ -22,7 +22,7 @@ rows! {
         what: "An MQTT device may be stuck on a refused message.",
         why: "MQTT 3 has no refusal, so the broker closes the connection, and the device may send the message for \
               ever.",
-        fix: "Remove the cause, or clear the device's queue. Look at the topic's settings:",
+        fix: "Remove the cause, or clear the device's queue. If the message is too large, look at the topic's settings:",
         found_after_start: false,
         ends_after: AFTER_REFUSAL,
     }

@@ -102,7 +102,8 @@ rows! {
         what: "Jobs were deleted before their share group finished them.",
         why: "Retention, a client or a repair has deleted them, so no worker gets them. The broker's log names the \
               cause.",
-        fix: "Unless you wanted that, let retention wait for unfinished jobs:",
+        fix: "`ottla storage undelete` with --at and --as gets them back from a continuous backup. Unless you wanted \
+              the deletion, let retention wait for unfinished jobs:",
         found_after_start: false,
         ends_after: AFTER_LOSS,
         doctor_check: Some(DoctorCheck::Queues),
@@ -134,7 +135,7 @@ rows! {
         code: "dead-letters-blocked",
         severity: Problem,
         meaning: "dead letters wait for a topic that cannot take them or would exceed `queue.max.dead.letter.topics`, \
-                  or their [owner](../use/queues.md#permissions) lacks a permission",
+                  or their [owner](queues.md#permissions) lacks a permission",
         what: "Dead letters cannot reach their topic.",
         why: "Apache Kafka drops them. Ottla keeps them until the topic takes them, in space that all queues share.",
         fix: "Give the group a topic that takes dead letters, as a user with the permissions for it:",
@@ -161,7 +162,7 @@ rows! {
         code: "route-without-owner",
         severity: Warning,
         meaning: "the broker checks permissions, but a schedule or a dead-letter setting has no \
-                  [owner](../use/queues.md#permissions)",
+                  [owner](queues.md#permissions)",
         what: "The broker writes scheduled records or dead letters without checking ACLs.",
         why: "Their setting has no owner, for example because it is older than the ACLs. Users who may write to the \
               source thus reach the target, and users who may read the target see the source's records.",

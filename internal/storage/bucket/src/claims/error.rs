@@ -1,4 +1,4 @@
-//! The mistakes with a bucket, and their remedies. `docs/run/bucket-mistakes.md` lists them for users.
+//! The mistakes with a bucket, and their remedies. `docs/reference/bucket-mistakes.md` lists them for users.
 
 use std::{io, path::PathBuf};
 
