@@ -106,6 +106,17 @@ impl TopicServer {
         let topics = self.private.server.broker().topics();
         topics.with_id(self.topic.id).iter().flat_map(|it| &it.partitions).map(|log| log.size()).collect()
     }
+
+    /// The offset after the last record of each partition.
+    pub fn partition_ends(&self) -> Vec<i64> {
+        let topics = self.private.server.broker().topics();
+        topics
+            .with_id(self.topic.id)
+            .iter()
+            .flat_map(|it| &it.partitions)
+            .map(|log| log.bounds().high_watermark.0)
+            .collect()
+    }
 }
 
 impl DrillServer {

@@ -17,6 +17,7 @@ use ottla_storage_bucket::{
     cuts::{Chain, DeletedTopic, Target, deleted_topics, show_time},
     restore::{Progress, RestoreError, patient},
 };
+use ottla_text::amounts::counted;
 
 use crate::{
     args::UndeleteArgs,
@@ -81,7 +82,10 @@ async fn execute(flags: &UndeleteArgs, context: &Context) -> Result<(), CommandE
     let is_gone = name == topic || destination.topic_id(topic).await?.is_none();
     // For a topic that exists, the newest moment would undo nothing.
     if at.is_none() && !is_gone {
-        return Err(missing(topic, None, &deleted).into());
+        let text = format!("topic {topic} exists, so the command needs a time");
+        let hint =
+            "To get its deleted records, add --at TIME. The broker's log has the time of each deletion.";
+        return Err(Failure::new(Exit::NotFound, text).hint(hint).into());
     }
 
     let scratch = Scratch::create()?;
@@ -123,6 +127,9 @@ async fn execute(flags: &UndeleteArgs, context: &Context) -> Result<(), CommandE
         settings: &server.topic.settings,
         partition_bytes: server.partition_bytes(),
     };
+    if present == Some(server.topic.id.0) {
+        note_lost_offsets(&destination.starts(topic, original.partition_bytes.len()).await?, &server);
+    }
     let outcome = tokio::select! {
         outcome = destination.restore(&original) => outcome,
         () = scratch.interrupt.arrived() => Err(interrupted()),
@@ -155,6 +162,22 @@ async fn execute(flags: &UndeleteArgs, context: &Context) -> Result<(), CommandE
             )
         },
     )?)
+}
+
+/// Names the records that arrived after the restore point, and that the topic has lost since. `starts` are its present first offsets.
+fn note_lost_offsets(starts: &[i64], server: &TopicServer) {
+    let ends = server.partition_ends();
+    let mut lost = starts.iter().zip(ends).enumerate().filter(|(_, (start, end))| *start > end);
+    let Some((partition, (start, end))) = lost.next() else { return };
+    let others = match lost.count() {
+        0 => String::new(),
+        count => format!(", and some of {}", counted(count, "other partition")),
+    };
+    terminal::note(&format!(
+        "warning: this restore point lacks the deleted offsets {end} to {} of partition {partition}{others}. A later --at may have \
+         them, unless they were deleted within seconds of their arrival.",
+        start - 1
+    ));
 }
 
 fn list(bucket: &Bucket, context: &Context) -> Result<(), CommandError> {
@@ -199,12 +222,11 @@ fn advise_to_continue(failure: Failure) -> Failure {
     }
 }
 
-/// The advice names the moment, because the topic that has the name would be the last deleted one after its deletion.
+/// The advice must not be to delete the topic, because its newer records would be lost.
 fn taken(name: &str, at: Option<TimestampMs>) -> Failure {
     let at = at.map_or("TIME".into(), show_time);
-    Failure::other(format!("topic {name} exists, and stays as it is")).hint(format!(
-        "Choose another name, such as --as {name}-restored. Or stop its clients, delete it, and add --at {at}"
-    ))
+    Failure::other(format!("topic {name} exists, and stays as it is"))
+        .hint(format!("Choose another name, and a time before the loss: --as {name}-restored --at {at}"))
 }
 
 fn missing(topic: &str, at: Option<TimestampMs>, deleted: &[DeletedTopic]) -> Failure {

@@ -245,7 +245,7 @@ fn deleted_records_come_back_and_outlast_retention() {
             done
             ottla storage undelete bucket none --at {time}"
         ),
-        "ottla: the backup lists no deleted topic large
+        "ottla: topic large exists, so the command needs a time
   [..]--at TIME[..]
 retention.ms is -1 now, because it could delete restored records within a day. To put it back, run
   ottla topic alter aged2 --unset retention.ms
@@ -260,6 +260,18 @@ Restored topic young2 [..]
 ottla: the backup has no topic none at [..]
   Choose another time [..]
 [exit 8]",
+    );
+}
+
+#[test]
+fn deleted_records_that_the_restore_point_lacks_are_named() {
+    let site = Site::new(&[]);
+    let time = site.change("ottla topic create orders; seq 20 | ottla produce orders");
+    site.change("seq 5 | ottla produce orders; ottla topic delete-records orders --before end --yes");
+    site.check(
+        &format!("ottla storage undelete bucket orders --as before --at {time}"),
+        "warning: this restore point lacks the deleted offsets 20 to 24 of partition 0. [..]
+Restored topic before as of [..]: partitions 1, offsets 20, groups 0.",
     );
 }
 

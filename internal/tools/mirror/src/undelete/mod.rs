@@ -44,6 +44,7 @@ use crate::{
     connect,
     mirror::{Consent, Mirror, in_source},
     notes::Notes,
+    read::{self, Edge},
     selection::{OWN_GROUP, Selection},
     topics,
 };
@@ -118,6 +119,12 @@ impl<'a> Destination<'a> {
     /// `None` if no topic has the name.
     pub async fn topic_id(&self, name: &str) -> Result<Option<TopicId>> {
         Ok(topics::side(self.kafka.admin().describe_topics([name]).await?.remove(0))?.id)
+    }
+
+    /// The first offsets of a topic's first partitions.
+    pub async fn starts(&self, name: &str, partitions: usize) -> Result<Vec<i64>> {
+        let partitions = Vec::from_iter((0..).take(partitions).map(|number| (name.into(), number)));
+        read::offsets(&self.kafka, &partitions, Edge::Start).await?.into_iter().collect()
     }
 
     /// The last deleted topic of this name that the broker remembers, and whether it is restored.
