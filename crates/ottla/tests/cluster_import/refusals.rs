@@ -63,7 +63,10 @@ fn the_check_finds_a_variable_that_a_cluster_refuses_or_lacks() {
             .args(["cluster", "import", "ottla-data", "--config=ottla.toml", "--dry-run"])
             .current_dir(&dir),
     );
-    assert!(import.output().unwrap().status.success());
+    let printed = fs::File::create(dir.path().join("cluster.toml")).unwrap();
+    printed.set_permissions(Permissions::from_mode(0o644)).unwrap();
+    assert!(import.stdout(printed.try_clone().unwrap()).output().unwrap().status.success());
+    assert_eq!(printed.metadata().unwrap().permissions().mode() & 0o777, 0o640);
     let output =
         import.env("OTTLA_SET_RESTORE_FROM_SNAPSHOT", "true").env_remove("PGPASSWORD").output().unwrap();
     assert_eq!(output.status.code(), Some(4));

@@ -3,7 +3,9 @@
 use std::{
     borrow::Cow,
     env,
+    fs::{File, Permissions},
     io::{self, BufRead, IsTerminal, Read, Write},
+    os::{fd::AsFd, unix::fs::PermissionsExt},
     sync::{
         Mutex,
         atomic::{AtomicBool, Ordering::Relaxed},
@@ -19,6 +21,16 @@ use crate::failure::{Exit, Failure, Result};
 static PROGRESS_IS_SHOWN: AtomicBool = AtomicBool::new(false);
 /// Whether the command reports its progress itself.
 static HAS_OWN_PROGRESS: AtomicBool = AtomicBool::new(false);
+
+/// If the standard output is a new file, it keeps at most these permissions. A shell creates files that everybody can read.
+pub fn protect_output(mode_max: u32) {
+    let Ok(output) = io::stdout().as_fd().try_clone_to_owned().map(File::from) else { return };
+    // A file with earlier content, such as a log, has other readers.
+    if let Some(file) = output.metadata().ok().filter(|it| it.is_file() && it.len() == 0) {
+        // Some file systems have no permissions.
+        let _ = output.set_permissions(Permissions::from_mode(file.permissions().mode() & mode_max));
+    }
+}
 
 /// Replaces unsafe characters with escapes such as `\n` and `\u{1b}`.
 pub fn escaped(text: &str) -> Cow<'_, str> {

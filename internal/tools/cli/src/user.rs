@@ -1,11 +1,6 @@
 //! `ottla user`, through a running cluster. The binary handles `--data`, because only it can open a data directory.
 
-use std::{
-    fs::{File, Permissions},
-    io,
-    os::{fd::AsFd, unix::fs::PermissionsExt},
-    path::PathBuf,
-};
+use std::path::PathBuf;
 
 use ottla_client::{
     Admin, ErrorKind, KafkaBuilder,
@@ -387,7 +382,7 @@ async fn add(
                     .render(Format::Json),
                 false => text,
             };
-            protect_output();
+            terminal::protect_output(0o600);
             terminal::try_print(&text).map_err(|error| {
                 Failure::other(format!("cannot write the configuration: {error}"))
                     .hint(format!("{done} To get its configuration, repeat the command with --yes."))
@@ -410,16 +405,6 @@ async fn add(
         terminal::note(&format!("On another machine, the program also needs a copy of {file}."));
     }
     Ok(())
-}
-
-/// If the standard output is a file, only its owner may read it from now on. A shell creates files that everybody can read.
-fn protect_output() {
-    let Ok(output) = io::stdout().as_fd().try_clone_to_owned().map(File::from) else { return };
-    // A file with earlier content, such as a log, has other readers.
-    if output.metadata().is_ok_and(|it| it.is_file() && it.len() == 0) {
-        // Some file systems have no permissions.
-        let _ = output.set_permissions(Permissions::from_mode(0o600));
-    }
 }
 
 /// Whether a user has this password. No broker reveals one, so this logs in as the user. `None` if that is not possible.

@@ -5,6 +5,7 @@
 use ottla_cli::{
     Format,
     doctor::{Check, Fault, Report, Status},
+    terminal,
 };
 use ottla_server::config::{Conversion, Machine};
 
@@ -90,6 +91,8 @@ pub(super) fn run(
         Verdict::Passed
     };
     if let (Verdict::Passed, Some(Ok(text))) = (verdict, printed) {
+        // The file can have secrets. The service reads it through its group.
+        terminal::protect_output(0o640);
         say(&format!("# --- ottla.toml for the cluster ---\n{text}# --- end of ottla.toml ---"));
     }
     Ok(verdict)

@@ -31,8 +31,9 @@ const CLUSTER_REFUSED: Fault = Fault {
     code: "cluster-refused",
     severity: Status::Problem,
     what: "The import cannot fill this cluster.",
-    why: "It needs an empty database and a prefix of its own, and no broker may run on them.",
-    fix: "Correct --cluster, --bucket or their credentials. The role needs CREATE on the database.",
+    why: "It must reach an empty database and a prefix of its own, and no broker may run on them.",
+    fix: "Correct --cluster, --bucket or their credentials. The role needs CREATE on the database. If a private \
+          authority has signed Postgres's certificate, name its file in the URL's sslrootcert.",
 };
 const OVERLAP: Fault = Fault {
     code: "bucket-overlaps-backup",
