@@ -28,6 +28,7 @@ use ottla_server::{
 };
 use ottla_storage::{AccessMark, Clock, SystemClock};
 use ottla_storage_files::data_dir::ACCESS_FILE;
+use ottla_storage_local::STATE_FILE;
 
 use account::Account;
 use files::NewFiles;
@@ -114,7 +115,7 @@ fn secure(flags: &Flags, address: &HostPort) -> Result<Vec<String>, Failure> {
         }
         Some(data)
     };
-    let mark = data.map(|data| stage_mark(&mut files, &data, &config)).transpose()?;
+    let mark = data.as_ref().map(|data| stage_mark(&mut files, data, &config)).transpose()?;
     let certificate = write_certificates(&mut files, &tls, &flags.secure, service.as_ref())?;
     // After sudo, the profile belongs to the person who will type the next commands.
     let person = service.as_ref().and_then(|_| Account::behind_sudo());
@@ -142,6 +143,14 @@ fn secure(flags: &Flags, address: &HostPort) -> Result<Vec<String>, Failure> {
         format!("  user          admin, with the password in {}", shown(&config).display()),
         format!("  profile       {profile} in {}", profiles.display()),
     ];
+    if let Some(data) = data.filter(|_| !flags.service) {
+        let advice = if data.join(STATE_FILE).exists() {
+            ""
+        } else {
+            " (empty; if a broker has its data elsewhere, change `data` in the settings)"
+        };
+        lines.push(format!("  data          {}{advice}", shown(&data).display()));
+    }
     lines.extend(earlier.map(|earlier| {
         let earlier = terminal::escaped(&earlier);
         format!("\nCommands now use this profile. To go back: ottla profile use {}", quoted(&earlier))

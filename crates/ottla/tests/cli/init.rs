@@ -27,7 +27,10 @@ fn start(shell: &Shell) -> Ottla {
 #[test]
 fn a_program_reaches_a_secured_broker_with_its_printed_configuration() {
     let shell = shell();
-    shell.check("ottla init --secure 127.0.0.1 | grep serve", "  ottla serve --config ottla.toml");
+    shell.check(
+        "ottla init --secure 127.0.0.1 | grep -e serve -e '  data'",
+        "  data          ottla-data (empty; [..])\n  ottla serve --config ottla.toml",
+    );
     let secret = format!("ls -l ottla.toml tls/ca.key tls/broker.pem {PROFILES} | cut -c1-10 | uniq");
     shell.check(&secret, "-rw-------");
     let broker = start(&shell);

@@ -51,6 +51,9 @@ pub fn read(path: &Path) -> Result<Vec<Pair>> {
         Failure::usage(format!(r"{file}:{}: \u needs four hexadecimal digits", error.line))
             .hint(r"Write a backslash as \\.")
     })?;
+    if all.is_empty() && path.is_file() {
+        terminal::note(&format!("warning: {file} has no properties"));
+    }
     if let Ok(mut hints) = BACKSLASH_HINTS.lock() {
         let changed = all.iter().filter(|it| it.has_backslash && is_credential(&it.name));
         hints.extend(changed.take(NAMES_MAX).map(|Property { line, name, .. }| {

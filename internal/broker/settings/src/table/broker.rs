@@ -558,7 +558,7 @@ pub static BROKER: &[Setting] = &[
          It never changes an existing password. While this is set, `admin` is a super user. `OTTLA_ADMIN_PASSWORD` sets it too.",
     ),
     broker("alert.format", Kind::String, "auto").valid(Valid::OneOf(&["auto", "json", "slack", "discord", "ntfy", "teams", "google-chat"])).doc(
-        "The format of [alerts](../run/alerts.md). `auto` knows the hosts of Slack, Discord, ntfy.sh, Teams and Google Chat, and sends JSON to others.",
+        "The format of [alerts](monitoring.md#formats-of-alerts). `auto` knows the hosts of Slack, Discord, ntfy.sh, Teams and Google Chat, and sends JSON to others.",
     ),
     broker("alert.group.stuck.ms", Kind::Long, "300000").valid(Valid::AtLeast(1000))
         .doc("How long records may wait for a group that makes no progress, before it [counts as stuck](../run/unread-records.md)."),
@@ -615,7 +615,7 @@ pub static BROKER: &[Setting] = &[
     broker("cluster.balance.enable", Kind::Boolean, "true")
         .doc("With `false`, partitions [move](../run/balance.md#turn-balancing-off) only when a broker starts or stops. Give all brokers the same value."),
     broker("cluster.balance.interval.ms", Kind::Int, "60000").valid(Valid::AtLeast(100)).doc(
-        "How often brokers measure their traffic and check the [balance](../run/balance.md). Give all brokers the same value.",
+        "How often brokers measure their traffic and check the [balance](cluster.md#balancing). Give all brokers the same value.",
     ),
     Setting::new("cluster.bucket", Kind::String, None)
         .doc("The bucket of a [cluster](../run/cluster.md), as `s3://BUCKET/PREFIX`, `gs://…` or `az://…`. `--bucket` sets it too. Without it, the database keeps the records, and [three defaults differ](cluster.md#defaults-without-a-bucket)."),
@@ -636,7 +636,7 @@ pub static BROKER: &[Setting] = &[
          sooner than those that go to the bucket. The broker writes less while commits are slow.",
     ),
     broker("cluster.unclean.failover.enable", Kind::Boolean, "false").doc(
-        "Lets a broker start although `cluster.database` has several hosts, and Postgres has no [synchronous standby](../run/cluster.md#the-database). \
+        "Lets a broker start although `cluster.database` has several hosts, and Postgres has no [synchronous standby](cluster.md#the-database). \
          A failover can then lose acknowledged records.",
     ),
     broker("cluster.upload.interval.ms", Kind::Long, "250").valid(Valid::AtLeast(1)).doc(
@@ -645,7 +645,7 @@ pub static BROKER: &[Setting] = &[
     broker("cluster.zone.client.ids", Kind::Boolean, "false").dynamic()
         .doc("Whether a client can name its [zone](../run/zones.md) in its client id. Give all brokers the same value."),
     Setting::new("cluster.zone.networks", Kind::String, None).valid(Valid::ZoneNetworks).dynamic().doc(
-        "The [zones](../run/zones.md) of clients whose client ids name none, such as `10.0.0.0/20=a`. Give all brokers the same value.",
+        "The [zones](cluster.md#relaying) of clients whose client ids name none, such as `10.0.0.0/20=a`. Give all brokers the same value.",
     ),
     broker("cluster.zone.reads", Kind::Boolean, "false").dynamic().doc(
         "Whether leaders send consumers with `client.rack` to a replica in [their zone](../run/zones.md). Give all brokers the same value.",
@@ -686,7 +686,7 @@ pub static BROKER: &[Setting] = &[
     broker("memory.budget", Kind::Size, "268435456").valid(Valid::AtLeast(BUDGET_BYTES_MIN as i64)).doc(
         "The maximum memory for requests, responses, buffers and the state that clients create in the \
          broker. When it is used up, the broker stops reading from its connections. \
-         With less than 512 MiB for the process, the default is [lower](../run/operating.md#memory).",
+         With less than 512 MiB for the process, the default is [lower](operating.md#memory).",
     ),
     Setting::new("metrics.security", Kind::String, None).valid(Valid::OneOf(&["tls", "password", "encrypted", "none"])).doc(
         "Replaces `http.security` for `/metrics`, which then also answers to [service names](http.md#open-only-the-metrics-or-the-registry).",

@@ -134,7 +134,7 @@ rows! {
         code: "backup-gave-up-records",
         severity: Problem,
         meaning: "the backup has gone on without a damaged file that the broker [could not \
-                  replace](../run/damage.md#with-a-bucket) (25 hours)",
+                  replace](operating.md#damage-with-a-bucket) (25 hours)",
         what: "The backup has gone on without the records of a damaged file.",
         why: "The broker could not replace this file from the bucket. New restore points have everything else. Earlier \
               ones may still have these records, until bucket.history.ms has passed.",

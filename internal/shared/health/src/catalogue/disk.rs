@@ -178,7 +178,7 @@ rows! {
         code: "disk-limit-exceeded",
         severity: Warning,
         meaning: "the disk is above `log.retention.disk.percent`, and nothing more may be deleted. Or other files have \
-                  caused that, and the broker [waits an hour](../use/retention.md#limit-how-full-the-disk-gets) before \
+                  caused that, and the broker [waits an hour](retention.md#the-disk-limit) before \
                   it deletes records",
         what: "The disk is above log.retention.disk.percent.",
         why: "If other files have grown, the broker deletes the oldest records an hour later, or when the disk is \

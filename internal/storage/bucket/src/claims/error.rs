@@ -25,8 +25,9 @@ pub enum ClaimError {
     InUse { url: String },
     #[error(
         "another broker has taken over {url}, with --restore, with --failover or from a clone of this disk. This data directory is intact, \
-         and may have records that the other broker lacks. If that broker is only a test, stop it now, because it can delete \
-         the backup and the tiered records. {TAKE_BACK}. {KEEP_BUCKETS_DATA}"
+         and may have records that the other broker lacks. After a failover, move it away and start again: this machine then waits. \
+         If the other broker is only a test, stop it now, because it can delete the backup and the tiered records. \
+         {TAKE_BACK}; that gives up the records that the other broker has received. {KEEP_BUCKETS_DATA}"
     )]
     Replaced { url: String },
     #[error(

@@ -135,7 +135,9 @@ fn letter(text: &str) -> Result<LetterPlace, &'static str> {
     let parsed = text
         .split_once(':')
         .and_then(|(partition, offset)| Some((partition.parse().ok()?, offset.parse().ok()?)));
-    parsed.filter(|it: &LetterPlace| it.1 >= 0).ok_or("write PARTITION:OFFSET, such as 0:17")
+    parsed
+        .filter(|it: &LetterPlace| it.1 >= 0)
+        .ok_or("write a name from the column LETTER of `ottla queue dead-letters`, such as 0:17")
 }
 
 impl Plan {
