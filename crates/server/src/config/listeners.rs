@@ -188,7 +188,9 @@ pub fn advertised(given: Placed<String>, listeners: &[Listener]) -> Result<Vec<A
         if let Some(name) = listener
             && !listeners.iter().any(|listener| listener.name.eq_ignore_ascii_case(name))
         {
-            return Err(format!("there is no listener {name:?}"));
+            return Err(format!(
+                "there is no listener {name:?} in `listen`, or in a --listen that replaces it"
+            ));
         }
         if listener.is_none()
             && let Some(other) = listeners.iter().find(|it| it.protocol != listeners[0].protocol)

@@ -45,7 +45,10 @@ fn errors_in_the_file_name_the_line() {
             "\"log.dirs\" = \"/data\"",
             "ottla.toml:1: Ottla does not have Kafka's setting log.dirs: set the data directory with --data DIR, or with data in the file",
         ),
-        ("[advertised]\nlisteners = \"SSL://a:9092\"", "ottla.toml:2: there is no listener \"SSL\""),
+        (
+            "[advertised]\nlisteners = \"SSL://a:9092\"",
+            "ottla.toml:2: there is no listener \"SSL\" in `listen`, or in a --listen that replaces it",
+        ),
         (
             "listeners = \"INSIDE://a:1\"",
             "ottla.toml:1: the listener \"INSIDE\" has no protocol: name it after one of PLAINTEXT, SSL, SASL_PLAINTEXT and \
