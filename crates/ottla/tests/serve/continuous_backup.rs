@@ -6,7 +6,10 @@ use ottla_testing_internal::eventually;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{check_refused, process::Ottla};
+use super::{
+    check_refused,
+    process::{Ottla, dir},
+};
 use crate::{alert_receiver::Receiver, cli::shell::Shell, http::web::Web};
 
 const LISTEN: &str = "--listen=127.0.0.1:0";
@@ -96,6 +99,43 @@ fn only_a_restore_takes_over_and_the_replaced_broker_stops() {
     assert_eq!(old.broker.exit_code(), Some(5));
     assert!(!new.stop_and_read().contains("has done nothing"));
     check_has(&restore().stop_and_read(), &["--restore has done nothing"]);
+}
+
+#[test]
+fn a_restore_has_each_confirmed_revocation_of_access() {
+    let site = Site::new();
+    let args = [
+        "--bucket",
+        &site.url,
+        "--set=bucket.interval.ms=3600000",
+        "--listen=SASL_PLAINTEXT://127.0.0.1:0",
+        "--set=admin.password=the-secret",
+    ];
+    site.shell.run(
+        r"for user in admin shop; do
+            printf 'security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\nsasl.username=%s\nsasl.password=the-secret\n' $user > $user
+        done",
+    );
+    let mut web = Web::start_in(dir(), &args);
+    web.log_in("admin", "the-secret");
+    assert!(eventually(|| status(&web)["copied_at_ms"].is_number()));
+    let shows_access = "ottla user list -F admin -o plain; ottla acl list -F admin -o plain; \
+                        if ottla topic list -F shop >/dev/null 2>&1; then echo the first password works; fi";
+    site.run(&web.broker, "echo the-secret | ottla user add shop -t orders -t prices -F admin");
+    for revocation in [
+        "ottla acl remove --user shop --topic prices --yes -F admin",
+        "ottla acl add --user shop --deny --operation write --topic orders -F admin",
+        "echo another-secret | ottla user add shop --yes -F admin",
+        "ottla user remove shop --yes -F admin",
+    ] {
+        let before = site.run(&web.broker, shows_access);
+        site.run(&web.broker, revocation);
+        let after = site.run(&web.broker, shows_access);
+        assert_ne!(after, before, "{revocation}");
+        web.broker.kill();
+        web = Web::start_in(dir(), &[&args[..], &["--restore"]].concat());
+        assert_eq!(site.run(&web.broker, shows_access), after, "{revocation}");
+    }
 }
 
 #[test]

@@ -106,6 +106,9 @@ pub trait Storage: Any + Send + Sync {
         None
     }
 
+    /// Has the continuous backup copy all changes now, and waits a few seconds for that. A backup that fails or lags may still lack them.
+    async fn back_up_now(&self) {}
+
     /// Whether a single broker must acknowledge no record, because another machine may have taken its place. This does no I/O.
     fn lacks_lease(&self) -> bool {
         false

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_security::{Acl, AclFilter, QuotaChange};
+use ottla_security::{Acl, AclFilter, Permission, QuotaChange};
 use ottla_storage::StateStoreError;
 
 use super::Controller;
@@ -20,7 +20,10 @@ impl Controller {
         let texts = new.iter().flat_map(|acl| [&acl.name, &acl.principal, &acl.host]);
         check_lengths(texts)?;
         new.iter().try_for_each(|acl| acl.mqtt_filter().map(drop)).map_err(SecurityError::Limit)?;
-        self.change(async move |this| this.security.add_acls(new).await).await?
+        let revokes = new.iter().any(|acl| acl.permission == Permission::Deny);
+        self.change(async move |this| this.security.add_acls(new).await).await??;
+        self.back_up_if(revokes).await;
+        Ok(())
     }
 
     /// Removes the permissions that any of these filters selects. Returns them for each filter.
@@ -34,7 +37,9 @@ impl Controller {
         if filters.is_empty() {
             return Ok(Vec::new());
         }
-        self.change(async move |this| this.security.remove_acls(filters).await).await?
+        let removed = self.change(async move |this| this.security.remove_acls(filters).await).await??;
+        self.back_up_if(removed.iter().flatten().any(|acl| acl.permission == Permission::Allow)).await;
+        Ok(removed)
     }
 
     /// Changes the passwords of users. Removing the last password of a user ends that user's connections.
@@ -49,12 +54,28 @@ impl Controller {
             return Ok(());
         }
         check_lengths(changes.iter().map(|(name, _)| name))?;
-        self.change(async move |this| this.security.alter_users(changes).await).await?
+        let revokes = changes.iter().any(|(name, change)| match change {
+            UserChange::Set(credential) => self.security.has_password(name, credential.mechanism),
+            UserChange::Remove(_) => true,
+        });
+        self.change(async move |this| this.security.alter_users(changes).await).await??;
+        self.back_up_if(revokes).await;
+        Ok(())
     }
 
     /// Removes a user's passwords and Allows. Returns `false` if there is no such user.
     pub(crate) async fn remove_user(self: &Arc<Self>, user: String) -> Result<bool, SecurityError> {
-        self.change(async move |this| this.security.remove_user(&user).await).await?
+        let is_removed = self.change(async move |this| this.security.remove_user(&user).await).await??;
+        self.back_up_if(is_removed).await;
+        Ok(is_removed)
+    }
+
+    /// A change that revokes access is confirmed only when the continuous backup has it. Otherwise a restore or a failover would
+    /// give the access back. The change is already in effect, and other changes do not wait.
+    async fn back_up_if(&self, revokes_access: bool) {
+        if revokes_access {
+            self.env.storage.back_up_now().await;
+        }
     }
 
     /// Removes the rights of the users in [`note_offline_removal`](crate::note_offline_removal). Call it before clients connect.

@@ -28,9 +28,10 @@ use std::{
 };
 
 use ottla_health::catalogue::{BACKUP_BEHIND, BUCKET_CREDENTIALS_NOT_RENEWED, LEASE_EXPIRED};
-use ottla_storage::{BackupStatus, Clock, conditions::Case};
+use ottla_storage::{BackupStatus, BoxFuture, Clock, conditions::Case};
 use ottla_storage_local::{AttachedBackup, Environment, LocalStorage, bucket::RemoteFiles};
 use parking_lot::{Condvar, Mutex};
+use tokio::{sync::watch, time::timeout};
 
 use self::shared::{CopierState, Requests, Shared};
 pub use self::shared::{CopyOptions, KeyFile};
@@ -38,6 +39,8 @@ use crate::{bucket::Bucket, claims::Claim, cuts::CutId, failover::Lease, pieces:
 
 /// A condition begins when the copy is older than the interval plus this.
 const LAG_TOLERANCE: Duration = Duration::from_mins(1);
+/// How long a client's request waits for its cut. Clients give up a little later.
+const CUT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A handle to the copier of a storage. The copier ends with that storage.
 pub struct Copier {
@@ -80,6 +83,7 @@ impl Copier {
             faults: environment.faults.clone(),
             state: Mutex::new(CopierState { history: options.history, ..CopierState::default() }),
             changed: Condvar::new(),
+            answered_cuts: watch::Sender::new(0),
         });
         shared.set_complete_at(shared.now());
         if let Some(term) = lease.as_ref().map(|lease| lease.term.clone()) {
@@ -198,6 +202,17 @@ impl AttachedBackup for Attachment {
 
     fn set_history(&self, history: Duration) {
         self.copier.shared.state.lock().history = history;
+    }
+
+    fn back_up_now(&self) -> BoxFuture<()> {
+        let shared = &self.copier.shared;
+        let mut answered = shared.answered_cuts.subscribe();
+        // The next attempt of a failing backup comes soon anyway.
+        let request = shared.change(|state| (!state.do_cuts_fail).then(|| state.cuts.ask()));
+        Box::pin(async move {
+            let is_answered = |answered: &u64| request.is_none_or(|request| *answered >= request);
+            let _ = timeout(CUT_WAIT_MAX, answered.wait_for(is_answered)).await;
+        })
     }
 
     fn close(&self) {

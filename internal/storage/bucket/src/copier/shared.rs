@@ -121,6 +121,8 @@ pub(super) struct Shared {
     pub(super) faults: FaultHandler,
     pub(super) state: Mutex<CopierState>,
     pub(super) changed: Condvar,
+    /// The number of the last answered request for a cut, for waiters that must not block.
+    pub(super) answered_cuts: watch::Sender<u64>,
 }
 
 #[derive(Default)]
@@ -215,7 +217,10 @@ impl Shared {
     }
 
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut CopierState) -> T) -> T {
-        let result = change(&mut self.state.lock());
+        let mut state = self.state.lock();
+        let result = change(&mut state);
+        self.answered_cuts.send_replace(if state.is_stopped { u64::MAX } else { state.cuts.answered });
+        drop(state);
         self.changed.notify_all();
         result
     }

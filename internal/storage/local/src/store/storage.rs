@@ -343,6 +343,12 @@ impl Storage for LocalStorage {
         self.backup.as_ref().map(|backup| backup.status())
     }
 
+    async fn back_up_now(&self) {
+        if let Some(backup) = &self.backup {
+            backup.back_up_now().await;
+        }
+    }
+
     fn lacks_lease(&self) -> bool {
         self.logs.inbox.deadline.lacks_lease()
     }
