@@ -263,6 +263,31 @@ ottla: the backup has no topic none at [..]
     );
 }
 
+/// Only a deletion makes a restore point here.
+#[test]
+fn records_come_back_that_were_deleted_right_after_their_arrival() {
+    let site = Site::new(&["--set=bucket.interval.ms=3600000"]);
+    site.change("true");
+    let mistakes = [
+        ("emptied", "ottla topic delete-records emptied --before end --yes"),
+        ("deleted", "ottla topic delete deleted --yes"),
+        ("shortened", "ottla topic alter shortened --set retention.ms=1 --yes"),
+    ];
+    for (topic, mistake) in mistakes {
+        site.run(&format!("ottla topic create {topic}; seq 3 | ottla produce {topic}; {mistake}"));
+    }
+    let Site { shell, web: Web { broker, dir, .. } } = site;
+    let log = broker.stop_and_read();
+    let site = Site { shell, web: Web::start(&[]) };
+    for (topic, _) in mistakes {
+        let line = log.lines().find(|it| it.contains(topic) && it.contains("undelete --at ")).expect(&log);
+        let time = line.split_once("undelete --at ").unwrap().1.split_once(')').unwrap().0;
+        site.run(&format!("ottla storage undelete bucket {topic} --at {time}"));
+        site.check(&format!("ottla consume {topic} --until end"), "1\n2\n3");
+    }
+    drop(dir);
+}
+
 #[test]
 fn deleted_records_that_the_restore_point_lacks_are_named() {
     let site = Site::new(&[]);

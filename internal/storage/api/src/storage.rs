@@ -106,6 +106,11 @@ pub trait Storage: Any + Send + Sync {
         None
     }
 
+    /// Whether a continuous backup lacks records of this log before this offset. This does no I/O.
+    fn backup_lacks(&self, _log: LogId, _before: Offset) -> bool {
+        false
+    }
+
     /// Has the continuous backup copy all changes now, and waits a few seconds for that. A backup that fails or lags may still lack them.
     async fn back_up_now(&self) {}
 

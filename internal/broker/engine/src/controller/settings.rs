@@ -15,7 +15,10 @@ use crate::{
     AlterError, LiveSettings, Requester, RouteOwner, Topic, Topics,
     metadata::live_settings::{RouteKey, case_of, configure_storage},
     settings::{BrokerSettings, Brokers, ClientMetricsSettings, Scope, SettingChanges, TopicSettings},
-    topics::deletion_log::log_shortened,
+    topics::{
+        deletion_log::{log_shortened, shortened_settings},
+        restore_points,
+    },
 };
 
 /// How many groups can have settings of their own. They are all in memory.
@@ -45,7 +48,7 @@ pub async fn alter_topic(
     changes: SettingChanges,
     validate_only: bool,
 ) -> Result<(), AlterError> {
-    let owner = Owner::Topic(topic.into(), user, requester.beginning(&controller.env));
+    let owner = Owner::Topic(topic.into(), user, requester);
     controller.alter(owner, changes, validate_only).await
 }
 
@@ -58,7 +61,7 @@ impl Requester {
         changes: SettingChanges,
         validate_only: bool,
     ) -> Result<(), AlterError> {
-        controller.alter(Owner::Brokers(whose, self.beginning(&controller.env)), changes, validate_only).await
+        controller.alter(Owner::Brokers(whose, self.clone()), changes, validate_only).await
     }
 }
 
@@ -228,18 +231,17 @@ impl Controller {
             Brokers::All => SettingsOwner::AllBrokers,
             Brokers::This => SettingsOwner::ThisBroker,
         };
+        let plain = &TopicSettings::default();
+        let shortened = shortened_settings((plain, &self.env.settings()), (plain, &settings));
+        let affected =
+            if shortened.is_empty() { Vec::new() } else { self.catalog.topics().all().cloned().collect() };
+        let requester = &restore_points::make_for(&self.env, requester, &affected).await;
         if !self.catalog.prepare_views(&settings).await?
             || !self.store_settings(owner, settings.to_stored(whose)).await?
         {
             return Ok(false);
         }
-        let plain = &TopicSettings::default();
-        log_shortened(
-            "the topics with defaults",
-            (plain, &self.env.settings()),
-            (plain, &settings),
-            requester,
-        );
+        log_shortened("the topics with defaults", &shortened, requester);
         self.adopt_settings(settings);
         Ok(true)
     }

@@ -12,7 +12,7 @@ use crate::{
     AddPartitionsError, AlterError, CreateError, DeleteError, Requester, RouteOwner, Topic, TopicOutcome,
     TopicRequest, Trim, TrimFailure,
     settings::SettingChanges,
-    topics::{losses, record_deletion},
+    topics::{losses, record_deletion, restore_points},
 };
 
 /// The most topics that callers should put into a batch. A batch is checked in one step, and published in
@@ -198,7 +198,9 @@ pub async fn begin_deleting_topics(
     ids: Vec<TopicId>,
 ) -> TopicBatch<DeleteError> {
     let len = ids.len();
-    let requester = requester.beginning(&controller.env);
+    let topics =
+        Vec::from_iter(ids.iter().filter_map(|id| controller.catalog.topics().with_id(*id).cloned()));
+    let requester = restore_points::make_for(&controller.env, &requester, &topics).await;
     let task = controller.begin_change(async move |this| {
         // Another broker may just have protected a topic, so a failure to read its changes must stop the deletion.
         if let Err(error) = this.follow().await {
@@ -221,5 +223,5 @@ pub fn delete_records(
     requester: &Requester,
     trims: &[Trim],
 ) -> BoxFuture<Vec<Result<Offset, TrimFailure>>> {
-    record_deletion::begin(&controller.env, &controller.catalog.topics(), requester, trims)
+    record_deletion::begin(&controller.env, controller.catalog.topics(), requester, trims)
 }

@@ -97,9 +97,12 @@ pub(crate) fn delete_records(
         }
         result
     });
-    Box::pin(async {
-        task.await.unwrap_or_else(|_| Err(AppendError::Failed("the broker is stopping".into())))
-    })
+    Box::pin(async { task.await.unwrap_or_else(|_| Err(stopping())) })
+}
+
+/// The error of a deletion whose task was cancelled.
+pub(super) fn stopping() -> AppendError {
+    AppendError::Failed("the broker is stopping".into())
 }
 
 /// Call this while the topic still has its logs.
@@ -110,13 +113,11 @@ pub(crate) fn log_deleted_topic(topic: &Topic, requester: &Requester) {
     tracing::info!(id = %topic.id, partitions, offsets = %describe(ranges), "deleted the topic {name}, because of {requester}");
 }
 
-/// Logs the settings that keep fewer records after a change, if there are any. `owner` names the topics that have them.
-pub(crate) fn log_shortened(
-    owner: &str,
+/// Describes the settings that keep fewer records after a change.
+pub(crate) fn shortened_settings(
     old: (&TopicSettings, &BrokerSettings),
     new: (&TopicSettings, &BrokerSettings),
-    requester: &Requester,
-) {
+) -> Vec<String> {
     let values = |(topic, broker): (&TopicSettings, &BrokerSettings)| {
         let paused = (PAUSED, Some(topic.resolve(broker).is_retention_paused.to_string()));
         let described = describe_topic_with(topic, broker, &|_| true).map(|it| (it.name, it.value));
@@ -134,6 +135,11 @@ pub(crate) fn log_shortened(
             changes.push(format!("{name}={} (was {})", shown(value.as_deref()), shown(earlier)));
         }
     }
+    changes
+}
+
+/// Logs the [`shortened_settings`], if there are any. `owner` names the topics that have them.
+pub(crate) fn log_shortened(owner: &str, changes: &[String], requester: &Requester) {
     if !changes.is_empty() {
         tracing::info!("shortened the retention of {owner}: {}, because of {requester}", changes.join(", "));
     }

@@ -18,6 +18,7 @@ pub mod read;
 pub(crate) mod record_deletion;
 pub(crate) mod refused_records;
 pub(crate) mod restore_gaps;
+pub(crate) mod restore_points;
 pub(crate) mod waiting_records;
 
 pub(crate) use self::waiting_records::WaitingRecords;

@@ -16,8 +16,8 @@ use thiserror::Error;
 use crate::{
     Env, Requester, Topic, Topics,
     topics::{
-        deletion_log::{delete_records, is_repartition},
-        losses,
+        deletion_log::{delete_records, is_repartition, stopping},
+        losses, restore_points,
     },
 };
 
@@ -28,6 +28,13 @@ pub struct Trim {
     pub log: Arc<dyn Log>,
     /// `None` deletes all records.
     pub before: Option<Offset>,
+}
+
+impl Trim {
+    /// Kafka Streams deletes the records that it has processed.
+    fn is_routine(&self) -> bool {
+        is_repartition(&self.topic.name) && self.before.is_some()
+    }
 }
 
 /// Why the records of a partition were not deleted.
@@ -41,8 +48,32 @@ pub enum TrimFailure {
     Storage(#[from] AppendError),
 }
 
-/// Begins all deletions of one request, so that they share a commit. They go on if the future is dropped.
+/// Begins all deletions of one request, after a [restore point](restore_points) if they need one. They go on if the future is dropped.
 pub(crate) fn begin(
+    env: &Arc<Env>,
+    topics: Arc<Topics>,
+    requester: &Requester,
+    trims: &[Trim],
+) -> BoxFuture<Vec<Result<Offset, TrimFailure>>> {
+    if !trims.iter().any(|it| !it.is_routine() && restore_points::lacks_records(env, &*it.log, it.before)) {
+        return begin_now(env, &topics, requester, trims);
+    }
+    // Records that arrive during the wait stay, because the restore point may lack them. An ordered topic has no such common end.
+    let trims = Vec::from_iter(trims.iter().map(|trim| {
+        let is_plain = topics.view_of(&trim.topic).or(topics.viewed_by(&trim.topic)).is_none();
+        let end = is_plain.then(|| trim.log.bounds().high_watermark);
+        Trim { before: trim.before.or(end), ..trim.clone() }
+    }));
+    let (env, requester, len) = (env.clone(), requester.clone(), trims.len());
+    let task = tokio::spawn(async move {
+        let requester = restore_points::make(&env, &requester).await;
+        begin_now(&env, &topics, &requester, &trims).await
+    });
+    Box::pin(async move { task.await.unwrap_or_else(|_| vec![Err(stopping().into()); len]) })
+}
+
+/// The deletions share a commit.
+fn begin_now(
     env: &Arc<Env>,
     topics: &Topics,
     requester: &Requester,
@@ -51,9 +82,8 @@ pub(crate) fn begin(
     let requester = requester.beginning(env);
     let named = BTreeSet::from_iter(trims.iter().map(|trim| trim.topic.id));
     let unnamed_view = |trim: &Trim| {
-        // Kafka Streams deletes the records that it has processed, which readers of the view may still need.
-        let is_routine = is_repartition(&trim.topic.name) && trim.before.is_some();
-        topics.view_of(&trim.topic).filter(|view| !named.contains(&view.id) && !is_routine)
+        // Readers of the view may still need the records of a routine deletion.
+        topics.view_of(&trim.topic).filter(|view| !named.contains(&view.id) && !trim.is_routine())
     };
     let mut by_view = BTreeMap::new();
     for trim in trims {
@@ -76,9 +106,7 @@ pub(crate) fn begin(
             let end = prepared.await?.get(&log.id()).copied();
             Ok(delete_records(&env, &requester, (&topic, &log), before.or(end)).await?)
         });
-        Box::pin(async {
-            task.await.unwrap_or_else(|_| Err(AppendError::Failed("the broker is stopping".into()).into()))
-        })
+        Box::pin(async { task.await.unwrap_or_else(|_| Err(stopping().into())) })
     };
     Box::pin(join_all(trims.iter().map(begin_one)))
 }

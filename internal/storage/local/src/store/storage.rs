@@ -343,6 +343,11 @@ impl Storage for LocalStorage {
         self.backup.as_ref().map(|backup| backup.status())
     }
 
+    fn backup_lacks(&self, log: LogId, before: Offset) -> bool {
+        let change = self.logs.queues.uncopied.lock().and_then(|changes| changes.of(log));
+        change.is_some_and(|it| it.copied.end < before.min(it.present.end))
+    }
+
     async fn back_up_now(&self) {
         if let Some(backup) = &self.backup {
             backup.back_up_now().await;

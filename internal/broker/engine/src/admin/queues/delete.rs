@@ -18,6 +18,7 @@ use crate::{
     lag::{self, Measured},
     metadata::internal_topics::RESEND_GROUP_PREFIX,
     settings::{OwnGroupSettings, SettingChanges},
+    topics::restore_points,
 };
 
 /// Tells what a deletion would do with each topic, or why it would fail. Only the queue's coordinator can answer.
@@ -76,7 +77,9 @@ pub async fn delete(
     audit: &dyn Fn(&str, &str),
 ) -> Result<Vec<QueueTopic>, QueueAdminError> {
     let mut parts = deletion_plan(broker, groups, queue, check).await?;
-    let requester = requester.beginning(broker.env()).through("the deletion of a queue");
+    let topics = Vec::from_iter(parts.iter().filter_map(|it| broker.topics().named(&it.topic).cloned()));
+    let requester = requester.through("the deletion of a queue");
+    let requester = restore_points::make_for(broker.env(), &requester, &topics).await;
     let letters = letter_topics(broker, queue);
     let has_letters = |part: &QueueTopic| letters.iter().any(|it| it.name == part.topic);
     let delete_topic = async |part: &mut QueueTopic| {

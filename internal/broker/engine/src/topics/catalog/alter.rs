@@ -9,7 +9,10 @@ use crate::{
     PARTITIONS_MAX, Requester, Topic,
     metadata::{ownership::PROTECTS_LETTERS, topics::partition_bytes},
     settings::{LETTER_GROUP, LETTER_SOURCES, SettingChanges, SettingError, TopicSettings},
-    topics::deletion_log::{delete_records, log_shortened},
+    topics::{
+        deletion_log::{delete_records, log_shortened, shortened_settings},
+        restore_points,
+    },
 };
 
 impl Catalog {
@@ -47,6 +50,10 @@ impl Catalog {
         if self.is_reserved(topic.id) {
             return Err(AlterError::Internal);
         }
+        let broker = self.env.settings();
+        let shortened = shortened_settings((&topic.given, &broker), (&given, &broker));
+        let affected = if shortened.is_empty() { Vec::new() } else { vec![topic.clone()] };
+        let requester = &restore_points::make_for(&self.env, requester, &affected).await;
         // This comes first, because the storage downloads the records of a topic that is not tiered.
         if deletes_records {
             self.delete_remote_records(topic, requester).await?;
@@ -54,13 +61,7 @@ impl Catalog {
         let is_stored = self.adapt_view_retention(topic, &given, topic.partitions.len()).await?
             && self.replace_settings(topic, given.clone()).await?;
         if is_stored {
-            let broker = self.env.settings();
-            log_shortened(
-                &format!("the topic {name}"),
-                (&topic.given, &broker),
-                (&given, &broker),
-                requester,
-            );
+            log_shortened(&format!("the topic {name}"), &shortened, requester);
         }
         Ok(is_stored)
     }
