@@ -46,8 +46,11 @@ impl Site {
             dir = used;
         }
         let bucket = format!("--bucket=file://{}", shell.dir.path().join("bucket").display());
-        let listen = flags.iter().all(|it| !it.starts_with("--listen")).then_some("--listen=127.0.0.1:0");
-        let all = [&[&bucket, "--set=bucket.interval.ms=100"], listen.as_slice(), flags].concat();
+        let mut all = [&[bucket.as_str()], flags].concat();
+        for default in ["--listen=127.0.0.1:0", "--set=bucket.interval.ms=100"] {
+            let name = default.rsplit_once('=').unwrap().0;
+            all.extend(flags.iter().all(|it| !it.starts_with(name)).then_some(default));
+        }
         Self { shell, web: Web::start_in(dir, &all) }
     }
 
@@ -267,25 +270,28 @@ ottla: the backup has no topic none at [..]
 #[test]
 fn records_come_back_that_were_deleted_right_after_their_arrival() {
     let site = Site::new(&["--set=bucket.interval.ms=3600000"]);
-    site.change("true");
-    let mistakes = [
-        ("emptied", "ottla topic delete-records emptied --before end --yes"),
-        ("deleted", "ottla topic delete deleted --yes"),
-        ("shortened", "ottla topic alter shortened --set retention.ms=1 --yes"),
-    ];
-    for (topic, mistake) in mistakes {
+    assert!(eventually(|| site.web.get("/api/v1/findings")["backup"]["copied_at_ms"].is_number()));
+    for (topic, mistake) in [
+        ("orders", "ottla topic delete-records orders --before end --yes"),
+        ("payments", "ottla topic delete payments --yes"),
+        ("clicks", "ottla topic alter clicks --set retention.ms=1 --yes"),
+    ] {
         site.run(&format!("ottla topic create {topic}; seq 3 | ottla produce {topic}; {mistake}"));
+        let logged_time = || {
+            let log = fs::read_to_string(site.web.dir.path().join("log")).unwrap();
+            let mut lines = log.lines().filter(|line| line.contains(topic));
+            lines.find_map(|line| Some(line.split_once("undelete --at ")?.1.split_once(')')?.0.to_owned()))
+        };
+        assert!(eventually(|| logged_time().is_some()), "{mistake}");
+        let time = logged_time().unwrap();
+        site.check(
+            &format!(
+                "ottla storage undelete bucket {topic} --at {time} --as {topic}-before >/dev/null
+                ottla consume {topic}-before --until end"
+            ),
+            "1\n2\n3",
+        );
     }
-    let Site { shell, web: Web { broker, dir, .. } } = site;
-    let log = broker.stop_and_read();
-    let site = Site { shell, web: Web::start(&[]) };
-    for (topic, _) in mistakes {
-        let line = log.lines().find(|it| it.contains(topic) && it.contains("undelete --at ")).expect(&log);
-        let time = line.split_once("undelete --at ").unwrap().1.split_once(')').unwrap().0;
-        site.run(&format!("ottla storage undelete bucket {topic} --at {time}"));
-        site.check(&format!("ottla consume {topic} --until end"), "1\n2\n3");
-    }
-    drop(dir);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //!
 //! A cached write takes about twice the CPU time of a direct one, and evicts other pages. It pays only if a consumer reads the
 //! bytes soon. So the store may cache a limited number of bytes that nobody has read. Light loads and the start of a backlog fit
-//! into that allowance. A flood that nobody reads uses it up, and keeps it empty until the flood ends.
+//! into that allowance. A flood that nobody reads from its files uses it up, and keeps it empty until the flood ends.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},

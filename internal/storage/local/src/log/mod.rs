@@ -146,8 +146,12 @@ impl LocalLog {
         &self.readers.allowance
     }
 
-    fn count_read(&self, read: &Read) {
-        self.readers.allowance.refill(read.bytes() as u64);
+    /// Refills the allowance after a read at `offset`. A consumer that keeps up with a flood reads from the arena, and gains
+    /// nothing from cached commits.
+    fn count_read(&self, offset: Offset, read: &Read) {
+        if read.bytes() > 0 && !self.view(|view| view.follows_postponed(offset)) {
+            self.readers.allowance.refill(read.bytes() as u64);
+        }
     }
 
     /// Where the next batch will probably begin in the active segment.
@@ -215,7 +219,7 @@ impl Log for LocalLog {
     }
 
     fn read_now(&self, request: ReadRequest) -> Result<Option<Read>, ReadError> {
-        Ok(self.readers.read_now(self, request)?.inspect(|read| self.count_read(read)))
+        Ok(self.readers.read_now(self, request)?.inspect(|read| self.count_read(request.offset, read)))
     }
 
     fn read(self: Arc<Self>, request: ReadRequest) -> BoxFuture<Result<Read, ReadError>> {
@@ -223,7 +227,7 @@ impl Log for LocalLog {
             read.pieces.iter().filter(|it| matches!(it, ReadPiece::Memory(_))).map(ReadPiece::len).sum()
         };
         let read = move |readers: &Readers, log: &Self| {
-            readers.read_blocking(log, request).inspect(|read| log.count_read(read))
+            readers.read_blocking(log, request).inspect(|read| log.count_read(request.offset, read))
         };
         self.copy_on_reader_thread(read, copied)
     }

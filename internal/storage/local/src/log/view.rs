@@ -167,6 +167,11 @@ impl LogView {
         self.unsorted.is_some() || self.postponed_end > self.flushed_end
     }
 
+    /// Whether the log is postponed, but this offset is so new that its batch is still in the arena.
+    pub(crate) fn follows_postponed(&self, offset: Offset) -> bool {
+        self.is_postponed() && offset >= self.postponed_end.max(self.tail_start())
+    }
+
     /// How many batches of the tail lie in the WAL files before this sequence.
     pub(crate) fn count_before(&self, sequence: u64) -> usize {
         self.tail.partition_point(|entry| entry.wal.header.sequence < sequence)

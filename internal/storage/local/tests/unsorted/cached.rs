@@ -56,6 +56,25 @@ fn large_commits_of_postponed_logs_are_cached_until_too_many_are_unread() {
 }
 
 #[test]
+fn a_flood_is_cached_again_only_for_a_consumer_that_has_fallen_behind() {
+    simulated(async || {
+        let disk = SimDisk::recording(Path::new(ROOT));
+        let mut store = open(&disk, 1, &Options { arena_bytes: 8 << 20, ..options(Sorting::WhenNeeded) });
+        decision().await;
+        for _ in 0..150 {
+            store.append(&store.log(1), batch(&"v".repeat(LARGE), 1)).await.unwrap();
+        }
+        decision().await;
+        for (offset, is_cached) in [(148, false), (0, true)] {
+            let read = store.log(1).read(ReadRequest::new(Offset(offset), 2 * LARGE + 1000)).await.unwrap();
+            assert!(read.bytes() > 2 * LARGE);
+            assert_eq!(are_cached(&disk, &mut store, [LARGE]).await, [is_cached], "after a read at {offset}");
+        }
+        store.close();
+    });
+}
+
+#[test]
 fn commits_that_the_flusher_copies_at_once_are_not_cached() {
     simulated(async || {
         let disk = SimDisk::recording(Path::new(ROOT));
