@@ -76,10 +76,11 @@ async fn three_slow_commits_show_for_a_minute() {
     let mut writer = Writer::new(&storage);
     let log = storage.open_log(FIRST, settings());
     let mut seen = Vec::new();
-    let wal = dir.path().join("wal");
+    // The checkpointer prepares another WAL file meanwhile, whose held write would pass for a commit.
+    let active_file = dir.path().join("wal/0000000001.wal");
     writer.write(&log, plain(0)).await;
     for number in 1..=3 {
-        disk.hold_writes(&wal);
+        disk.hold_writes(&active_file);
         let delay = async {
             assert!(eventually(|| disk.holds_a_write()));
             clock.advance(Duration::from_secs(3));
