@@ -192,9 +192,9 @@ mod tests {
     #[test]
     fn a_row_is_missing_until_each_of_its_brokers_has_one_pass() {
         let rows = [rows::find("idle").unwrap()];
-        let results = Results::new(256.0).with("idle", Kind::Ottla, &[]);
+        let results = Results::new(256.0).with("idle", Kind::Ottla, &[]).with("idle", Kind::Kafka, &[]);
         assert!(missing(&results, &rows).contains("lack runs: idle."));
-        assert_eq!(missing(&results.with("idle", Kind::Kafka, &[]), &rows), "");
+        assert_eq!(missing(&results.with("idle", Kind::KafkaFlush, &[]), &rows), "");
     }
 
     #[test]
