@@ -72,6 +72,6 @@ pub use crate::{
     reader::{ELEMENT_BYTES_MIN, ELEMENT_BYTES_PER_BYTE, Reader},
     records::Records,
     string::Str,
-    tagged::{FAILURE_NOTES, InOrder, KEEP_OFFSETS, OPERATOR_CALL, PROCESS_ID, TaggedFields, WITH_POSITIONS},
+    tagged::{FAILURE_NOTES, InOrder, KEEP_OFFSETS, OPERATOR_CALL, PROCESS_ID, TaggedFields},
     uuid::{InvalidUuid, Uuid},
 };

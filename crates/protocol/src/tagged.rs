@@ -28,9 +28,6 @@ pub const OPERATOR_CALL: u32 = 20_309;
 /// that the worker explains.
 #[doc(hidden)]
 pub const FAILURE_NOTES: u32 = 20_311;
-/// Ottla's own tag, without a value. In an OffsetFetch request for all offsets, it adds the group's positions to its commits.
-#[doc(hidden)]
-pub const WITH_POSITIONS: u32 = 20_312;
 /// Ottla's own tag. In an ApiVersions request, it has no value. A single broker answers with random bytes that change at each start.
 #[doc(hidden)]
 pub const PROCESS_ID: u32 = 20_320;

@@ -30,26 +30,7 @@ impl Admin {
         &self,
         groups: impl IntoIterator<Item = N>,
     ) -> Result<Vec<(String, Result<GroupOffsets, Error>)>, Error> {
-        let groups: Vec<String> = groups.into_iter().map(|id| id.as_ref().to_owned()).collect();
-        self.list_offsets_of_groups(groups, OffsetKinds::Commits).await
-    }
-
-    /// Like [`list_group_offsets`](Self::list_group_offsets). Ottla adds where the groups start in the partitions without a commit.
-    #[doc(hidden)]
-    pub async fn list_group_starts<N: AsRef<str>>(
-        &self,
-        groups: impl IntoIterator<Item = N>,
-    ) -> Result<Vec<(String, Result<GroupOffsets, Error>)>, Error> {
-        let groups: Vec<String> = groups.into_iter().map(|id| id.as_ref().to_owned()).collect();
-        self.list_offsets_of_groups(groups, OffsetKinds::CommitsAndPositions).await
-    }
-
-    async fn list_offsets_of_groups(
-        &self,
-        groups: Vec<String>,
-        wanted: OffsetKinds,
-    ) -> Result<Vec<(String, Result<GroupOffsets, Error>)>, Error> {
-        let asked = groups.into_iter().map(|id| (id, wanted)).collect();
+        let asked = groups.into_iter().map(|id| (id.as_ref().to_owned(), OffsetKinds::Commits)).collect();
         let listed =
             ask_all::<OffsetFetch>(&self.kafka, &[], asked).await?.into_iter().map(|(id, commits)| {
                 (

@@ -2,9 +2,8 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use ottla_protocol::{
-    ErrorCode, Str, WITH_POSITIONS,
+    ErrorCode, Str,
     messages::offset_fetch::{OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchResponse},
 };
 
@@ -29,7 +28,6 @@ pub(super) enum OffsetKinds {
     Commits,
     /// It waits for open transactions.
     StableCommits,
-    CommitsAndPositions,
 }
 
 impl SplitRequest for OffsetFetch {
@@ -47,11 +45,8 @@ impl SplitRequest for OffsetFetch {
 
     fn request(part: &[(&String, &OffsetKinds)]) -> OffsetFetchRequest {
         let wanted = *part[0].1;
-        let mut request =
+        let request =
             OffsetFetchRequest { require_stable: wanted == OffsetKinds::StableCommits, ..Default::default() };
-        if wanted == OffsetKinds::CommitsAndPositions {
-            request.unknown_tagged_fields.insert(WITH_POSITIONS, Bytes::new());
-        }
         if let [(id, _)] = part {
             return OffsetFetchRequest { group_id: id.as_str().into(), topics: None, ..request };
         }

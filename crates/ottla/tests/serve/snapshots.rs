@@ -171,7 +171,7 @@ fn after_a_restart_an_open_transaction_continues_in_a_partition_that_may_have_fo
 }
 
 #[test]
-fn a_consumer_that_is_ahead_of_a_disk_snapshot_makes_only_its_groups_join_again() {
+fn a_consumer_that_is_ahead_of_a_disk_snapshot_makes_the_groups_of_its_topic_join_again() {
     let dir = dir();
     let dir = dir.path();
     let fetch_ahead = |client: &mut TestClient, topic: &'static str| {
@@ -189,12 +189,11 @@ fn a_consumer_that_is_ahead_of_a_disk_snapshot_makes_only_its_groups_join_again(
 
     let (broker, mut client) = start(dir, "ottla-data");
     let client = &mut client;
-    fetch_ahead(&mut broker.client().named("stranger"), "t");
     assert_eq!(members.each_ref().map(|it| it.heartbeat(client)), [ErrorCode::NONE; 3]);
     // The broker can read the subscription only of the last group.
     fetch_ahead(client, "other");
     assert_eq!(members[2].heartbeat(client), ErrorCode::NONE);
-    fetch_ahead(client, "t");
+    fetch_ahead(&mut broker.client().named("stranger"), "t");
     assert_eq!(members.each_ref().map(|it| it.commit(client, 5)), [ErrorCode::UNKNOWN_MEMBER_ID; 3]);
     // That happens only once.
     let members = GROUPS.map(|group| Member::join(client, group));

@@ -2,16 +2,10 @@
 
 use std::{cell::Cell, net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
 
-use ottla_engine::{
-    Broker, BrokerHandle, Topic, Topics,
-    consumers::start_positions::Consumer,
-    groups::Groups,
-    lag::review::Fetcher,
-    rules::{Operation, ResourceKind},
-};
+use ottla_engine::{Broker, BrokerHandle, Topic, Topics, groups::Groups, lag::review::Fetcher};
 use ottla_network::{ContainerName, Login, Passwords};
 use ottla_protocol::{ErrorCode, RequestHeader, Str, Uuid};
-use ottla_records::{LogId, TopicId};
+use ottla_records::TopicId;
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
@@ -68,56 +62,9 @@ impl Context {
         )
     }
 
-    pub(crate) fn consumer(&self) -> Consumer {
-        Consumer {
-            fetcher: self.fetcher(),
-            connection: self.session.connection.id,
-            repeats_resets: self.is_librdkafka(),
-            seeks_position: false,
-        }
-    }
-
-    pub(crate) fn note_coordinator_request(&self, group: &str) {
-        let mut asked = self.session.missing_topics.borrow_mut();
-        let now = self.broker().clock().monotonic();
-        asked.note_group(group, now, |group, topic| self.report_interest(group, topic));
-        self.report_pattern(asked.pattern());
-    }
-
-    /// Only librdkafka stays outside of its group while its pattern matches nothing.
-    pub(crate) fn note_all_topics(&self, topics: &Topics) {
-        if self.is_librdkafka() {
-            let mut asked = self.session.missing_topics.borrow_mut();
-            asked.note_all_topics(topics.newest_log());
-            self.report_pattern(asked.pattern());
-        }
-    }
-
-    fn report_pattern(&self, pattern: Option<(&str, LogId)>) {
-        if let Some((group, newest_log)) = pattern
-            && self.allows_silently(Operation::Read, ResourceKind::Group, group)
-        {
-            self.broker().env().consumer_watch().note_all_topics(group, self.fetcher(), newest_log);
-        }
-    }
-
-    pub(crate) fn note_missing_topic(&self, topic: &str) {
-        let mut asked = self.session.missing_topics.borrow_mut();
-        let now = self.broker().clock().monotonic();
-        asked.note_topic(topic, now, |group, topic| self.report_interest(group, topic));
-    }
-
-    fn report_interest(&self, group: &str, topic: &str) {
-        if self.allows_silently(Operation::Read, ResourceKind::Group, group)
-            && self.allows_silently(Operation::Read, ResourceKind::Topic, topic)
-        {
-            self.broker().env().consumer_watch().note_missing_topic(group, topic);
-        }
-    }
-
     /// Whether a share session of this connection holds records.
     pub(crate) fn holds_locks(&self) -> bool {
-        self.session.has_share_sessions.get() && self.share_sessions.have_locks_of(self.peer)
+        self.session.has_share_sessions.get() && self.share_sessions.have_locks_of(self.session.connection.id)
     }
 
     pub(crate) fn broker(&self) -> &Arc<Broker> {

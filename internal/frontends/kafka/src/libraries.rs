@@ -18,8 +18,12 @@ const KAFKAJS_API_VERSIONS: i16 = 2;
 const KAFKAJS_METADATA: i16 = 6;
 const KAFKAJS_PRODUCE: i16 = 7;
 const KAFKAJS_FETCH: i16 = 11;
-const KAFKAJS: [(ApiKey, i16); 3] =
-    [(ApiKey::FETCH, KAFKAJS_FETCH), (ApiKey::FIND_COORDINATOR, 2), (ApiKey::LEAVE_GROUP, 3)];
+const KAFKAJS: [(ApiKey, i16); 4] = [
+    (ApiKey::FETCH, KAFKAJS_FETCH),
+    (ApiKey::OFFSET_FETCH, 4),
+    (ApiKey::FIND_COORDINATOR, 2),
+    (ApiKey::LEAVE_GROUP, 3),
+];
 
 /// The requests for leaders, in the versions of clients that may see one leader. A client of Kafka 2.0 sends the same ApiVersions and
 /// Metadata as KafkaJS, but older versions of the other requests.
@@ -95,9 +99,23 @@ impl Context {
         names.software.as_deref().or(names.client_id.as_deref()) == Some("sarama")
     }
 
-    /// Whether a consumer may ask for the end on another connection than that of its fetches, as KafkaJS and franz-go do.
-    pub(crate) fn resets_on_other_connection(&self, fetch_version: i16) -> bool {
-        self.is_one_of(&["kgo"]) || (fetch_version <= KAFKAJS_FETCH && !self.names_its_library())
+    /// Whether a consumer answers OFFSET_OUT_OF_RANGE with a question on the same connection. KafkaJS and franz-go ask on another
+    /// one, and sarama stops. Old versions of sarama look like KafkaJS.
+    pub(crate) fn resets_on_same_connection(&self, fetch_version: i16) -> bool {
+        let is_silent = !self.names_its_library() && !self.session.greets_unlike_kafkajs.get();
+        !(self.compares_commit_with_bounds()
+            || self.is_one_of(&["kgo"])
+            || (is_silent && fetch_version <= KAFKAJS_FETCH))
+    }
+
+    /// Whether a consumer can have another `auto.offset.reset` for each topic.
+    pub(crate) fn resets_by_topic(&self, offset_fetch_version: i16) -> bool {
+        self.may_be_kafkajs(ApiKey::OFFSET_FETCH, offset_fetch_version)
+    }
+
+    /// Whether a consumer names a missing topic in its subscription. The questions of such a library may be those of its admin client.
+    pub(crate) fn joins_without_its_topic(&self) -> bool {
+        self.is_one_of(&["apache-kafka-java", "ottla-client"])
     }
 
     /// Whether a request for an offset comes from no consumer. Ottla's consumer names the leader epoch, and its admin client does not.

@@ -1,14 +1,31 @@
 //! Notices a consumer that waits for its topic. Some clients join their group only when the topic exists, and others create it first.
 //! So the only sign of their interest is one connection that asks for both the missing topic and the group's coordinator.
-//! With a pattern, it asks for all topics.
+//!
+//! An admin client can ask the same. So a connection that produces or administers takes its questions back.
 
-use std::time::Duration;
+use std::{mem, time::Duration};
 
-use ottla_records::LogId;
+use ottla_engine::rules::{Operation, ResourceKind};
+use ottla_protocol::ApiKey;
+
+use crate::context::Context;
 
 /// How long a connection remembers a missing topic, and how many.
 const MEMORY_TIME: Duration = Duration::from_secs(10);
 const TOPICS_MAX: usize = 32;
+/// A consumer sends none of these before it has joined its group.
+const OF_OTHER_CLIENTS: [ApiKey; 10] = [
+    ApiKey::PRODUCE,
+    ApiKey::CREATE_TOPICS,
+    ApiKey::DELETE_TOPICS,
+    ApiKey::LIST_GROUPS,
+    ApiKey::DESCRIBE_GROUPS,
+    ApiKey::CONSUMER_GROUP_DESCRIBE,
+    ApiKey::DELETE_GROUPS,
+    ApiKey::OFFSET_FETCH,
+    ApiKey::OFFSET_COMMIT,
+    ApiKey::OFFSET_DELETE,
+];
 
 /// The questions of one connection.
 #[derive(Debug, Default)]
@@ -16,8 +33,8 @@ pub(crate) struct MissingTopics {
     group: AskedGroup,
     /// With the time of the question.
     topics: Vec<(Box<str>, Duration)>,
-    /// The newest log at its first question for all topics.
-    newest_log: Option<LogId>,
+    /// Whether it has reported a topic to its group.
+    has_reported: bool,
 }
 
 #[derive(Debug, Default)]
@@ -26,47 +43,72 @@ enum AskedGroup {
     None,
     One(Box<str>),
     /// The client is no single consumer.
-    Several,
+    NoConsumer,
+}
+
+impl Context {
+    pub(crate) fn note_coordinator_request(&self, group: &str) {
+        let asked = &mut *self.session.missing_topics.borrow_mut();
+        match &asked.group {
+            AskedGroup::None => {
+                asked.group = AskedGroup::One(group.into());
+                asked.forget_old(self.broker().clock().monotonic());
+                for (topic, _) in &asked.topics {
+                    asked.has_reported |= self.report_missing(group, topic);
+                }
+            }
+            AskedGroup::One(known) if **known == *group => {}
+            _ => self.take_back(asked),
+        }
+    }
+
+    pub(crate) fn note_missing_topic(&self, topic: &str) {
+        let asked = &mut *self.session.missing_topics.borrow_mut();
+        let now = self.broker().clock().monotonic();
+        asked.forget_old(now);
+        if ottla_engine::validate(topic).is_err() || asked.topics.iter().any(|(known, _)| **known == *topic) {
+            return;
+        }
+        if asked.topics.len() < TOPICS_MAX {
+            asked.topics.push((topic.into(), now));
+        }
+        if let AskedGroup::One(group) = &asked.group {
+            asked.has_reported |= self.report_missing(group, topic);
+        }
+    }
+
+    /// Notes whether a request shows that its client is no waiting consumer.
+    pub(crate) fn note_role(&self, api: ApiKey) {
+        if OF_OTHER_CLIENTS.contains(&api) && (api == ApiKey::PRODUCE || !self.session.has_joined.get()) {
+            self.take_back(&mut self.session.missing_topics.borrow_mut());
+        }
+    }
+
+    fn take_back(&self, asked: &mut MissingTopics) {
+        if let AskedGroup::One(group) = mem::replace(&mut asked.group, AskedGroup::NoConsumer)
+            && asked.has_reported
+        {
+            self.broker().env().consumer_watch().outbox.note_no_consumer(&group, self.asker());
+        }
+    }
+
+    /// Returns whether it has reported the topic.
+    fn report_missing(&self, group: &str, topic: &str) -> bool {
+        let counts = !self.joins_without_its_topic()
+            && self.allows_silently(Operation::Read, ResourceKind::Group, group)
+            && self.allows_silently(Operation::Read, ResourceKind::Topic, topic);
+        if counts {
+            self.broker().env().consumer_watch().outbox.note_missing_topic(group, self.asker(), topic);
+        }
+        counts
+    }
+
+    fn asker(&self) -> (i32, u64) {
+        (self.identity.node_id, self.session.connection.id)
+    }
 }
 
 impl MissingTopics {
-    /// Calls `report` with the group and each topic that its consumer waits for.
-    pub(crate) fn note_group(&mut self, group: &str, now: Duration, report: impl Fn(&str, &str)) {
-        match &self.group {
-            AskedGroup::None => {
-                self.group = AskedGroup::One(group.into());
-                self.forget_old(now);
-                self.topics.iter().for_each(|(topic, _)| report(group, topic));
-            }
-            AskedGroup::One(known) if **known == *group => {}
-            _ => self.group = AskedGroup::Several,
-        }
-    }
-
-    /// Calls `report` with the group and the topic, if the group's consumer waits for it.
-    pub(crate) fn note_topic(&mut self, topic: &str, now: Duration, report: impl Fn(&str, &str)) {
-        self.forget_old(now);
-        if ottla_engine::validate(topic).is_err() || self.topics.iter().any(|(known, _)| **known == *topic) {
-            return;
-        }
-        if self.topics.len() < TOPICS_MAX {
-            self.topics.push((topic.into(), now));
-        }
-        if let AskedGroup::One(group) = &self.group {
-            report(group, topic);
-        }
-    }
-
-    pub(crate) fn note_all_topics(&mut self, newest_log: LogId) {
-        self.newest_log.get_or_insert(newest_log);
-    }
-
-    /// If the consumer may wait with a pattern: its group, and the newest log that is older than its wait.
-    pub(crate) fn pattern(&self) -> Option<(&str, LogId)> {
-        let AskedGroup::One(group) = &self.group else { return None };
-        Some((group, self.newest_log?))
-    }
-
     fn forget_old(&mut self, now: Duration) {
         self.topics.retain(|(_, at)| now < *at + MEMORY_TIME);
     }

@@ -4,6 +4,7 @@ use std::{io, pin::pin, rc::Rc, sync::Arc, time::Duration};
 
 use ottla_budget::Budget;
 use ottla_engine::{
+    consumers::start_positions::ConnectionReads,
     diagnostics::metrics::{AdapterMemory, Listed},
     groups::Groups,
 };
@@ -116,7 +117,7 @@ impl KafkaThread {
                 }
                 connection::serve(socket, tls.as_deref(), &context, &limits, stopped).await;
                 if context.session.has_share_sessions.get() {
-                    context.share_sessions.close_of(context.peer);
+                    context.share_sessions.close_of(context.session.connection.id);
                 }
                 drop((context, open, listed, alive));
             });
@@ -139,11 +140,12 @@ impl KafkaThread {
         };
         let listener = if security.name.is_empty() { protocol } else { &security.name };
         let listed = broker.metrics().connections.add(*peer, protocol, listener, broker.clock().wall());
+        let reads = ConnectionReads::new(broker.env().consumer_watch().resets.clone());
         let context = Context {
             broker_handle: network.handle.clone(),
             groups: self.groups.clone(),
             identity: self.identity.clone(),
-            session: Rc::new(Session::new(security.clone(), listed.clone(), probation)),
+            session: Rc::new(Session::new(security.clone(), listed.clone(), probation, reads)),
             authentication: network.passwords.clone(),
             sessions: self.sessions.clone(),
             share_sessions: self.share_sessions.clone(),

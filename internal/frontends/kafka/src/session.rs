@@ -15,12 +15,14 @@ use std::{
 
 use ottla_engine::{
     Broker,
-    consumers::start_positions::Consumer,
+    consumers::start_positions::ConnectionReads,
     diagnostics::metrics::{ClientNames, Connection},
+    lag::review::Fetcher,
     rules::{ANONYMOUS, Client},
 };
 use ottla_network::{Attempt, Probation, TokenCheck};
 use ottla_protocol::{ApiKey, ErrorCode};
+use ottla_records::crc::crc32c;
 use tokio::time::Instant;
 
 use crate::{
@@ -30,6 +32,8 @@ use crate::{
 
 /// The maximum number of requests before the client has authenticated. Clients need five.
 const REQUESTS_MAX: u8 = 16;
+/// The most groups that a connection remembers. sarama's groups can share one.
+const JOINED_MAX: usize = 64;
 /// The longest session that has an end. A token can name any time.
 const SESSION_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The maximum size of a request before the client has authenticated, in bytes.
@@ -76,6 +80,9 @@ enum SaslState {
     Failed,
 }
 
+/// The hash of a group's id, and the time of the last join. An id can have 32 KiB.
+type Joined = (u32, Duration);
+
 /// The session of a connection.
 #[derive(Debug)]
 pub(crate) struct Session {
@@ -101,15 +108,18 @@ pub(crate) struct Session {
     /// Whether the producer is sent to the new leader of a partition, instead of being relayed.
     pub(crate) finds_leaders: Cell<bool>,
     /// The client of its fetches.
-    pub(crate) consumer: OnceCell<Consumer>,
+    pub(crate) fetcher: OnceCell<Fetcher>,
+    pub(crate) reads: RefCell<ConnectionReads>,
     /// When the broker has last noted the positions of all its fetched partitions.
     pub(crate) positions_noted_at: Cell<Option<Duration>>,
     /// Whether its latest ApiVersions request had a version that KafkaJS does not send.
     pub(crate) greets_unlike_kafkajs: Cell<bool>,
     /// Whether Metadata may have shown the client [one leader](crate::one_leader) for all partitions.
     pub(crate) may_see_one_leader: Cell<bool>,
-    /// When it has last joined a classic group, unless it has left since.
-    pub(crate) joined_at: Cell<Option<Duration>>,
+    /// Whether it has asked to join a group of any kind.
+    pub(crate) has_joined: Cell<bool>,
+    /// The classic groups that it has joined and not left.
+    joined: RefCell<Vec<Joined>>,
     pub(crate) missing_topics: RefCell<MissingTopics>,
     /// The zone in the latest client id, or else that of the client's network.
     pub(crate) named_zone: RefCell<Option<Rc<str>>>,
@@ -132,6 +142,7 @@ impl Session {
         listener: Arc<ListenerSecurity>,
         connection: Arc<Connection>,
         probation: Option<Probation>,
+        reads: ConnectionReads,
     ) -> Self {
         let principal = format!("User:{ANONYMOUS}");
         let host = connection.peer.ip().to_string();
@@ -149,15 +160,36 @@ impl Session {
             finds_leaders: Cell::new(false),
             greets_unlike_kafkajs: Cell::new(false),
             may_see_one_leader: Cell::new(false),
-            consumer: OnceCell::new(),
+            fetcher: OnceCell::new(),
+            reads: RefCell::new(reads),
             positions_noted_at: Cell::new(None),
-            joined_at: Cell::new(None),
+            has_joined: Cell::new(false),
+            joined: RefCell::default(),
             missing_topics: RefCell::default(),
             named_zone: RefCell::new(None),
             container_name: OnceCell::new(),
             early_requests: Cell::new(0),
             probation: probation.map(Arc::new),
         }
+    }
+
+    pub(crate) fn note_join(&self, group: &str, now: Duration) {
+        self.note_leave(group);
+        self.has_joined.set(true);
+        let mut joined = self.joined.borrow_mut();
+        joined.insert(0, (crc32c(group.as_bytes()), now));
+        joined.truncate(JOINED_MAX);
+    }
+
+    pub(crate) fn note_leave(&self, group: &str) {
+        let left = crc32c(group.as_bytes());
+        self.joined.borrow_mut().retain(|(it, _)| *it != left);
+    }
+
+    /// When the connection has last joined a classic group, unless it has left since.
+    pub(crate) fn joined_at(&self, group: &str) -> Option<Duration> {
+        let wanted = crc32c(group.as_bytes());
+        self.joined.borrow().iter().find(|(it, _)| *it == wanted).map(|(_, at)| *at)
     }
 
     /// Calls a function with the client, as permissions name it.

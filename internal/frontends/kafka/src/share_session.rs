@@ -4,7 +4,6 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -42,7 +41,7 @@ struct Entry {
     session: Arc<ShareSession>,
     next_epoch: i32,
     /// The connection that has opened it.
-    peer: SocketAddr,
+    connection: u64,
 }
 
 /// Dropping it gives its records back.
@@ -99,7 +98,7 @@ impl ShareSessions {
     pub(crate) fn begin(
         &self,
         broker: &Arc<Broker>,
-        peer: SocketAddr,
+        connection: u64,
         stopping: &watch::Receiver<bool>,
         names: Names,
         epoch: i32,
@@ -113,7 +112,7 @@ impl ShareSessions {
             }
             drop(old);
             let session = Arc::new(ShareSession::open(broker.clone(), stopping, &names, sessions.len())?);
-            sessions.insert(names.clone(), Entry { session, next_epoch: OPENS, peer });
+            sessions.insert(names.clone(), Entry { session, next_epoch: OPENS, connection });
         }
         let entry = sessions.get_mut(&names).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
         if epoch != entry.next_epoch {
@@ -124,13 +123,17 @@ impl ShareSessions {
     }
 
     /// Ends the fetches of a connection that sends no more requests. Its pending acknowledgements still take effect.
-    pub(crate) fn end_fetches_of(&self, peer: SocketAddr) {
-        self.0.lock().values().filter(|it| it.peer == peer).for_each(|it| it.session.end_fetches());
+    pub(crate) fn end_fetches_of(&self, connection: u64) {
+        self.0
+            .lock()
+            .values()
+            .filter(|it| it.connection == connection)
+            .for_each(|it| it.session.end_fetches());
     }
 
     /// Whether a session of a connection holds records.
-    pub(crate) fn have_locks_of(&self, peer: SocketAddr) -> bool {
-        self.0.lock().values().any(|it| it.peer == peer && it.session.held() > 0)
+    pub(crate) fn have_locks_of(&self, connection: u64) -> bool {
+        self.0.lock().values().any(|it| it.connection == connection && it.session.held() > 0)
     }
 
     /// Notes that a member of a work queue is alive, and releases the jobs of its silent members despite their extended locks.
@@ -145,8 +148,8 @@ impl ShareSessions {
     }
 
     /// Ends the sessions of a connection.
-    pub(crate) fn close_of(&self, peer: SocketAddr) {
-        let closed = Vec::from_iter(self.0.lock().extract_if(|_, entry| entry.peer == peer));
+    pub(crate) fn close_of(&self, connection: u64) {
+        let closed = Vec::from_iter(self.0.lock().extract_if(|_, entry| entry.connection == connection));
         drop(closed);
     }
 }

@@ -213,11 +213,6 @@ impl ClassicGroup {
         self.members.len()
     }
 
-    /// The client id and the host of each member.
-    pub fn clients(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.members.iter().map(|(_, member)| (&*member.client_id, &*member.client_host))
-    }
-
     /// The number of reserved member ids that no client has joined with yet (KIP-394).
     pub fn pending_count(&self) -> usize {
         self.pending.len()

@@ -21,7 +21,7 @@ use crate::{
     conditions::ConditionChecks,
     consumers::{
         reader_holds::HOLD_CALL,
-        start_positions::{CREATOR_CALL, NEWS_CALL, WATCH_CALL},
+        start_positions::{NOTICE_CALL, WATCH_CALL},
     },
     diagnostics::metrics::Connection,
     metadata::ownership::{AWAITS_GROUPS, CATCH_UP, ENDS_LOGINS, PROTECTS_LETTERS},
@@ -126,17 +126,15 @@ impl Operator {
         } else if let Some(question) = body.strip_prefix(RIVALS_CALL) {
             return Some(queues.answer_rivals(question));
         } else if let Some(request) = body.strip_prefix(WATCH_CALL) {
-            return Some(env.consumer_watch.starts.watch_for_peer(request, env.clock.monotonic()).into());
+            return env.consumer_watch.fetches.answer_peer(request).map(Bytes::from);
         } else if let Some(join) = body.strip_prefix(JOIN_CALL) {
             return Some(self.condition_checks.transactions.answer_join(join).await);
         } else if let Some(positions) = body.strip_prefix(HOLD_CALL) {
             queues.hold_for_peer(positions);
-        } else if let Some(news) = body.strip_prefix(NEWS_CALL) {
-            env.consumer_watch.outbox.add_from_peer(news, &env.ownership);
+        } else if let Some(notices) = body.strip_prefix(NOTICE_CALL) {
+            env.consumer_watch.outbox.add_from_peer(notices, &env.ownership);
         } else if let Some(reads) = body.strip_prefix(READS_CALL) {
             follower_reads::note_for_peer(env, reads);
-        } else if let Some(creator) = body.strip_prefix(CREATOR_CALL) {
-            env.consumer_watch.creators.add_for_peer(creator, env.clock.monotonic());
         } else if let Some(starts) = body.strip_prefix(LOSSES_CALL) {
             follower_reads::count_losses_for_peer(env, starts).await;
         } else if body == CATCH_UP {

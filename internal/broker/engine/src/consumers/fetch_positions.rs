@@ -1,6 +1,7 @@
 //! Where clients fetch. The broker judges a member that never commits by this position, and sees when a consumer skips to the end.
 //!
 //! A fetch names no group. So a position belongs to a client id at an address, which a member of a group has too.
+//! Other consumers can have the same, so these positions decide no answer to a consumer.
 //!
 //! The clients of a deleted topic get positions in the next topic of that name, which show whether they leave out its first records.
 
@@ -13,7 +14,6 @@ use std::{
 
 use ottla_health::consumers::DAY_MS;
 use ottla_records::{LogId, Offset, crc::crc32c};
-use ottla_storage::Log;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -91,17 +91,7 @@ struct OldPosition {
     topic: Arc<str>,
     partition: i32,
     fetcher: Fetcher,
-    /// The connection of its last fetch, and where its last eventful fetch began.
-    connection: Option<u64>,
-    from: Offset,
     deleted_at: Duration,
-}
-
-/// A connection that was reading the deleted predecessor of a log, at `from` or later.
-pub(crate) struct OldReader {
-    pub(crate) log: Arc<dyn Log>,
-    pub(crate) connection: u64,
-    pub(crate) from: Offset,
 }
 
 /// A client has begun to read a log at `to`, and has left out the records before.
@@ -123,8 +113,6 @@ pub(crate) struct Position {
     offered_end: Option<Offset>,
     /// Where the last eventful fetch began.
     last_from: Offset,
-    /// The connection of the last fetch, unless another broker has served it.
-    connection: Option<u64>,
     repeat: Option<Repeat>,
     began_at: Duration,
     pub(crate) fetched_at: Duration,
@@ -152,7 +140,6 @@ impl FetchPositions {
     pub(crate) fn note(
         &self,
         fetcher: Fetcher,
-        connection: Option<u64>,
         answers: impl Iterator<Item = Fetched>,
         now: Duration,
         len_max: usize,
@@ -172,7 +159,6 @@ impl FetchPositions {
             {
                 skips.push(Skip { fetcher, to: fetched.from, at: now });
             }
-            position.connection = connection;
             position.follow(fetched, now);
         }
     }
@@ -208,21 +194,13 @@ impl FetchPositions {
                 if old.len() >= OLD_POSITIONS_MAX {
                     old.pop_front();
                 }
-                old.push_back(OldPosition {
-                    topic: topic.name.clone(),
-                    partition,
-                    fetcher,
-                    connection: position.connection,
-                    from: position.last_from,
-                    deleted_at: now,
-                });
+                old.push_back(OldPosition { topic: topic.name.clone(), partition, fetcher, deleted_at: now });
             }
         }
     }
 
     /// Gives those clients positions in the new topics of the same names. Call it before any client can see `topics`.
-    pub(crate) fn note_topics(&self, topics: &Topics, now: Duration) -> Vec<OldReader> {
-        let mut readers = Vec::new();
+    pub(crate) fn note_topics(&self, topics: &Topics, now: Duration) {
         self.old.lock().retain(|it| {
             if now > it.deleted_at + OLD_POSITION_AGE_MAX {
                 return false;
@@ -231,15 +209,9 @@ impl FetchPositions {
             if let Some(log) = topic.partition(it.partition) {
                 let position = Position { is_from_deleted: true, ..Position::new(now) };
                 self.all.lock().insert((log.id(), it.fetcher), position);
-                readers.extend(it.connection.map(|connection| OldReader {
-                    log: log.clone(),
-                    connection,
-                    from: it.from,
-                }));
             }
             false
         });
-        readers
     }
 
     /// The clients of deleted topics that have left out the first records of a new one.
@@ -299,7 +271,6 @@ impl Position {
             reached: None,
             offered_end: None,
             last_from: Offset(-1),
-            connection: None,
             repeat: None,
             began_at: now,
             fetched_at: now,

@@ -17,4 +17,4 @@ pub mod start_positions;
 mod stored_groups;
 
 pub use self::history::note_offline_deletion;
-pub(crate) use self::stored_groups::{StoredGroups, visit_offsets};
+pub(crate) use self::stored_groups::{StoredGroups, has_never_committed, stored_interests, visit_offsets};

@@ -1,10 +1,13 @@
 //! Walks through the groups in the store, in the order of their ids, and through the offsets of a group. Only one page is in memory
-//! at a time.
+//! at a time. Any broker can also read a group's interests here.
 
 use std::{sync::Arc, vec};
 
-use ottla_records::TopicId;
+use ottla_records::{Offset, TopicId};
 use ottla_storage::{GroupKind, GroupListing, GroupStore, OffsetRow, StateStoreError};
+use serde::Deserialize;
+
+use super::start_positions::Interests;
 
 /// The length of a page in a walk through the share groups.
 const SHARE_PAGE: usize = 100;
@@ -73,4 +76,28 @@ pub(crate) async fn visit_offsets(
             return Ok(());
         }
     }
+}
+
+/// The interests in a group's row. The coordinator reports a row that is unreadable.
+pub(crate) async fn stored_interests(
+    store: &dyn GroupStore,
+    group: &str,
+) -> Result<Interests, StateStoreError> {
+    #[derive(Deserialize)]
+    struct Document {
+        interests: Interests,
+    }
+    let stored = store.load_group(group).await?;
+    let document = stored.and_then(|it| serde_json::from_slice::<Document>(&it.row.state).ok());
+    Ok(document.map(|it| it.interests).unwrap_or_default())
+}
+
+/// Whether the broker has given a group all these offsets, and no client has committed any. They then do not show what it has read.
+pub(crate) async fn has_never_committed(
+    store: &dyn GroupStore,
+    group: &str,
+    offsets: &[OffsetRow],
+) -> Result<bool, StateStoreError> {
+    let may_be_given = !offsets.is_empty() && offsets.iter().all(|it| it.offset == Offset::ZERO);
+    Ok(may_be_given && stored_interests(store, group).await?.has_only_given_offsets())
 }

@@ -25,7 +25,6 @@ use super::{
     step::{StateMachine, Step, grow_by_join},
     streams_group,
 };
-use crate::consumers::fetch_positions::Fetcher;
 
 /// The member that a request claims to come from.
 #[derive(Clone, Debug)]
@@ -227,10 +226,6 @@ impl StateMachine for ClassicGroup {
     /// Classic groups do not check this, as in Kafka.
     fn may_fetch_offsets(&self, _: &FetchClaim) -> Result<(), GroupError> {
         Ok(())
-    }
-
-    fn has_client(&self, client: Fetcher) -> bool {
-        self.clients().any(|(id, host)| Fetcher::new(id, host) == client)
     }
 
     fn delete(&mut self) -> Result<(), GroupError> {

@@ -30,7 +30,6 @@ use super::{
     settings::GroupSettings,
     step::{Event, StateMachine, Step, grow_by_join},
 };
-use crate::consumers::fetch_positions::Fetcher;
 
 impl Groups {
     /// Handles the heartbeat of a KIP-848 group's member, which joins, stays or leaves
@@ -264,11 +263,6 @@ impl StateMachine for Consumers {
 
     fn may_fetch_offsets(&self, claim: &FetchClaim) -> Result<(), GroupError> {
         Ok(self.group.may_fetch_offsets(claim.member_id.as_ref(), claim.epoch)?)
-    }
-
-    fn has_client(&self, client: Fetcher) -> bool {
-        let mut members = self.group.member_ids().filter_map(|id| self.group.stored_member(id));
-        members.any(|it| Fetcher::new(&it.row.client_id, &it.row.client_host) == client)
     }
 
     fn delete(&mut self) -> Result<(), GroupError> {

@@ -193,7 +193,7 @@ pub(super) fn bare_row(id: &Arc<str>) -> GroupRow {
     }
 }
 
-/// The document of a group of any kind. Release 0.6 ignores the interests.
+/// The document of a group of any kind.
 #[derive(Serialize, Deserialize)]
 struct WithInterests<T> {
     interests: Option<T>,
@@ -215,7 +215,7 @@ pub(super) fn with_interests(row: GroupRow, interests: &Interests) -> GroupRow {
 }
 
 /// Undoes [`with_interests`].
-pub(crate) fn split_interests(row: &GroupRow) -> Result<(GroupRow, Interests), UnreadableGroup> {
+pub(super) fn split_interests(row: &GroupRow) -> Result<(GroupRow, Interests), UnreadableGroup> {
     let split = |WithInterests { interests, rest }: WithInterests<Interests>| {
         let state = if interests.is_some() { serde_json::to_vec(&rest)?.into() } else { row.state.clone() };
         Ok((GroupRow { state, ..row.clone() }, interests.unwrap_or_default()))

@@ -7,6 +7,8 @@
 //! Old offsets expire only if the operator or the client has set a retention, and no record waits for the group. Otherwise they stay,
 //! unless there are [too many such groups](StoppedGroups). The positions of a share group never expire, because a member that returns would skip or repeat jobs.
 //!
+//! A group that has never committed loses each offset that the broker has given it, a week after the partition's first record.
+//!
 //! The store finds groups with old offsets. The owner task of the groups makes the final decision, because only it knows the members.
 
 use std::{
@@ -15,13 +17,13 @@ use std::{
 };
 
 use ottla_coordinator::{consumer::Topics as _, share::ShareGroup};
-use ottla_records::{TimestampMs, TopicId};
+use ottla_health::consumers::DAY_MS;
+use ottla_records::{Offset, TimestampMs, TopicId};
 use ottla_storage::{
     Expirable, Expired, Expiry, GroupChange, GroupKind, GroupRow, OffsetKey, OffsetRow, StateStoreError,
 };
 
 use super::{
-    documents::split_interests,
     error::GroupError,
     group::{EMPTY, Group},
     handle::Groups,
@@ -34,15 +36,19 @@ use crate::{
     consumers::{
         StoredGroups,
         start_positions::{Interests, StoppedGroups},
+        stored_interests,
     },
     metadata::internal_topics::RESEND_GROUP_PREFIX,
-    topics::losses::{self, offsets_of},
+    topics::losses::{self, follow, offsets_of},
 };
 
 /// How many groups one call to the store returns.
 const PAGE: usize = 200;
 /// How many expired offsets are deleted in one transaction.
 const EXPIRED_AT_ONCE: usize = 1000;
+/// The least time for which a group without commits keeps a given offset. Spring does not commit where it finds one, and Kafka would
+/// have kept its commit for this long.
+const GIVEN_MS_MIN: i64 = 7 * DAY_MS;
 
 /// One check of all groups.
 struct Sweep<'a> {
@@ -160,10 +166,14 @@ impl Sweep<'_> {
             let tidied = groups.ask(&group.id, move |group, step, requester| {
                 group.tidy(&offsets, step);
                 // The sweep does not wait for the write, so that many groups share one sync.
-                drop(requester.send(Ok(group.interests.empty_since())));
+                drop(
+                    requester
+                        .send(Ok((group.interests.empty_since(), group.interests.has_only_given_offsets()))),
+                );
             });
             match tidied.await {
-                Ok(Some(since)) if TimestampMs(since) <= self.expiry.cutoff() => {
+                Ok((_, true)) => self.expire_given(&group.id).await?,
+                Ok((Some(since), _)) if TimestampMs(since) <= self.expiry.cutoff() => {
                     self.judge_stopped(&group.id).await?;
                 }
                 // The owner reports an unreadable group.
@@ -172,6 +182,34 @@ impl Sweep<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Deletes the given offsets of a group that has never committed, in the partitions that have had records for long.
+    async fn expire_given(&self, id: &str) -> Result<(), GroupError> {
+        let parts = self.groups.parts();
+        let topics = parts.catalog.topics();
+        let offsets = offsets_of(&parts.env, id).await?;
+        let logs = offsets
+            .iter()
+            .filter_map(|it| Some((it.key, topics.with_id(it.key.topic)?.partition(it.key.partition.0)?)));
+        let logs = Vec::from_iter(logs);
+        let _followed = follow(&parts.env, logs.iter().map(|it| it.1).collect()).await;
+        let with_records = logs.iter().filter(|(_, log)| log.bounds().high_watermark > Offset::ZERO);
+        let with_records: HashSet<_> = with_records.map(|it| it.0).collect();
+        let now = parts.env.clock.wall().0;
+        let cutoff = self.expiry.now.0.saturating_sub(self.expiry.retention_ms.max(GIVEN_MS_MIN));
+        let expired = self.groups.run(id, move |group, step| {
+            let parts = &step.context.parts;
+            let topics = parts.catalog.topics();
+            let mut old = group.interests.age_given(&topics, &with_records, now, cutoff);
+            old.retain(|key| topics.with_id(key.topic).is_some_and(|topic| !awaits(topic, &group.id)));
+            if !old.is_empty() {
+                group.note_deleted_offsets(&old, &offsets, &topics);
+                step.outcome.earlier_write = Some(parts.env.storage.groups().delete_offsets(&group.id, old));
+            }
+            Ok(())
+        });
+        expired.await
     }
 
     /// Decides about a group without members whose retention time is over.
@@ -226,26 +264,20 @@ impl Sweep<'_> {
 
     /// Whether records of a topic may wait for the group.
     async fn has_unread(&self, reading: &Reading, topic: &Topic) -> bool {
-        let positions = reading
-            .interests
-            .positions_in(topic)
-            .map(|(index, offset)| (topic.offset_key(index), offset))
-            .collect();
-        let env = &self.groups.parts().env;
-        let Reading { offsets, has_had_members, .. } = reading;
-        losses::has_unread(env, topic, offsets, positions, *has_had_members).await
+        losses::has_unread(&self.groups.parts().env, topic, &reading.offsets, reading.has_had_members).await
     }
 
-    /// Deletes the old offsets of a group with their positions. Offsets of unsubscribed topics expire only in groups with members,
+    /// Deletes the old offsets of a group. Offsets of unsubscribed topics expire only in groups with members,
     /// and all others only in groups without members.
     async fn expire(&self, reading: Reading, which: Expirable) -> Result<(), GroupError> {
-        let Reading { id, mut offsets, has_had_members, .. } = reading;
+        let Reading { id, mut offsets, interests, has_had_members, .. } = reading;
         let groups = self.groups;
         let topics = self.groups.parts().catalog.topics();
         let is_stopped = which == Expirable::OfMemberless;
         let mut deleted = HashSet::new();
         let result = delete_expired(groups, &id, which, self.expiry, &mut deleted).await;
-        let expired = Vec::from_iter(offsets.extract_if(.., |row| deleted.contains(&row.key)));
+        let mut expired = Vec::from_iter(offsets.extract_if(.., |row| deleted.contains(&row.key)));
+        expired.retain(|row| !interests.is_given(row));
         let is_whole = |topic| has_had_members && offsets.iter().all(|row| row.key.topic != topic);
         losses::record_expiry(&groups.parts().env, &topics, &id, &expired, &is_whole).await;
         result?;
@@ -253,14 +285,14 @@ impl Sweep<'_> {
             if is_stopped && offsets.is_empty() && !group.has_members() {
                 group.interests.clear();
             }
-            group.end_positions(&Vec::from_iter(deleted), &offsets, &topics);
+            group.note_deleted_offsets(&Vec::from_iter(deleted), &offsets, &topics);
             Ok(())
         });
         ended.await
     }
 }
 
-/// Begins the interests of the wanted groups without members whose offsets lack them. An import and release 0.6 store such offsets.
+/// Brings the interests of the wanted groups without members up to date. An import and release 0.6 store offsets without them.
 pub(super) async fn add_missing_interests(
     groups: &Groups,
     is_wanted: impl Fn(&str) -> bool,
@@ -271,15 +303,22 @@ pub(super) async fn add_missing_interests(
         if group.has_members || group.kind == Some(GroupKind::Share) || !is_wanted(&group.id) {
             continue;
         }
-        let stored = store.load_group(&group.id).await?;
-        if stored.is_none_or(|it| split_interests(&it.row).is_ok_and(|(_, it)| !it.has_committed())) {
+        let interests = stored_interests(store, &group.id).await?;
+        if interests.is_behind(&groups.parts().catalog.topics()) {
+            groups.follow_topics(&group.id).await?;
+        }
+        if !interests.has_committed() && !interests.has_only_given_offsets() {
             let offsets = offsets_of(&groups.parts().env, &group.id).await?;
             if !offsets.is_empty() {
                 let noted = groups.ask(&group.id, move |group, step, requester| {
                     group.note_stored_commits(&offsets, &step.context.parts.catalog.topics());
                     drop(requester.send(Ok(())));
                 });
-                noted.await?;
+                match noted.await {
+                    // The owner reports an unreadable group.
+                    Ok(()) | Err(GroupError::Unreadable(_)) => {}
+                    Err(error) => return Err(error),
+                }
             }
         }
     }
@@ -292,9 +331,8 @@ impl Group {
             return;
         }
         for row in offsets.iter().filter(|it| it.offset.0 >= 0) {
-            if let Some(topic) = topics.with_id(row.key.topic) {
+            if let Some(topic) = topics.with_id(row.key.topic).filter(|_| !self.interests.is_given(row)) {
                 self.interests.note_commit(topic, None);
-                self.interests.note_replaced(topic, row.key.partition.0);
             }
         }
     }

@@ -1,6 +1,6 @@
 //! A group in memory.
 
-use std::{any::Any, sync::Arc};
+use std::{any::Any, mem, sync::Arc};
 
 use ottla_records::LogId;
 use ottla_storage::{GroupChange, GroupKind, GroupListing, GroupRow, QueueChange};
@@ -10,7 +10,7 @@ use super::{
     memory::Share,
     step::{Outcome, StateMachine, Step, StepContext},
 };
-use crate::consumers::start_positions::Interests;
+use crate::consumers::start_positions::{Interests, NotedEnds};
 
 /// The protocol type of consumer groups.
 pub(super) const CONSUMER: &str = "consumer";
@@ -53,6 +53,7 @@ pub(super) struct Group {
     /// Set if the start has found it with members, until they are [made to join again](super::rejoining).
     pub(super) is_inherited: bool,
     pub(super) interests: Interests,
+    pub(super) noted_ends: NotedEnds,
     /// The newest log of any topic when the last member joined.
     pub(super) newest_log: LogId,
     /// The version of the settings that the state machine has.
@@ -61,6 +62,8 @@ pub(super) struct Group {
     counted_bytes: usize,
     /// The part of them that the interests take.
     interest_bytes: usize,
+    /// The same for the noted ends.
+    noted_bytes: usize,
     /// The number of steps since they were last computed.
     uncounted_steps: usize,
 }
@@ -74,10 +77,12 @@ impl Group {
             is_stored,
             is_inherited: false,
             interests: Interests::default(),
+            noted_ends: NotedEnds::default(),
             newest_log: LogId(0),
             settings_version: 0,
             counted_bytes: 0,
             interest_bytes: 0,
+            noted_bytes: 0,
             uncounted_steps: 0,
         }
     }
@@ -109,6 +114,11 @@ impl Group {
     /// Whether the group has no state worth keeping, and no row.
     pub(super) fn is_blank(&self) -> bool {
         !self.is_stored && self.machine.is_blank()
+    }
+
+    /// Whether it has a row, or will get one.
+    pub(super) fn exists(&self) -> bool {
+        !self.is_blank() || !self.interests.is_empty()
     }
 
     /// Whether it has members, including clients that have been given a member id to join with.
@@ -152,6 +162,8 @@ impl Group {
             self.newest_log = step.context.parts.catalog.topics().newest_log();
         }
         self.store_interests(step);
+        let before = mem::replace(&mut self.noted_bytes, self.noted_ends.held_bytes());
+        self.recount(before, self.noted_bytes, &mut step.context.share);
         self.update_memory(&step.outcome, &mut step.context.share);
     }
 
@@ -173,18 +185,28 @@ impl Group {
 
     pub(super) fn count_memory(&mut self, share: &mut Share) {
         let row_bytes = self.row.as_ref().map_or(0, |it| it.state.len());
-        let bytes = ENTRY_BYTES + self.id.len() + self.machine.held_bytes() + row_bytes + self.interest_bytes;
+        let bytes = ENTRY_BYTES
+            + self.id.len()
+            + self.machine.held_bytes()
+            + row_bytes
+            + self.interest_bytes
+            + self.noted_bytes;
         share.change(self.counted_bytes, bytes);
         self.counted_bytes = bytes;
         self.uncounted_steps = 0;
     }
 
     pub(super) fn count_interests(&mut self, share: &mut Share) {
-        let before = self.interest_bytes;
-        let now = self.interests.held_bytes();
-        share.change(before, now);
-        self.counted_bytes = self.counted_bytes - before + now;
-        self.interest_bytes = now;
+        let before = mem::replace(&mut self.interest_bytes, self.interests.held_bytes());
+        self.recount(before, self.interest_bytes, share);
+    }
+
+    /// Replaces a part of the counted bytes.
+    fn recount(&mut self, before: usize, now: usize, share: &mut Share) {
+        if before != now {
+            share.change(before, now);
+            self.counted_bytes = self.counted_bytes - before + now;
+        }
     }
 
     /// Refuses the group's waiting requests, and frees its memory.

@@ -16,7 +16,6 @@ use super::{
     description::GroupDescription,
     error::GroupError,
     group::{Group, GroupOverview, forget_all},
-    interests::is_visible,
     parts::GroupParts,
     patterns::Resolver,
     step::{Requester, Step, StepContext},
@@ -60,9 +59,7 @@ impl Groups {
         let mut groups = BTreeMap::new();
         let mut stored_groups = StoredGroups::all(self.store(), LIST_PAGE);
         while let Some(listing) = stored_groups.next().await? {
-            if self.parts().env.ownership.coordinates(&listing.id)
-                && is_visible(self.store(), &listing).await?
-            {
+            if self.parts().env.ownership.coordinates(&listing.id) {
                 groups.insert(listing.id.clone(), GroupOverview::of(listing));
             }
         }
@@ -71,11 +68,10 @@ impl Groups {
     }
 
     /// Describes a group if it exists (DescribeGroups, ConsumerGroupDescribe). A group that only has
-    /// committed offsets is described as an empty classic group.
+    /// offsets or interests is described as an empty classic group.
     pub async fn describe(&self, group: &str) -> Result<Option<GroupDescription>, GroupError> {
-        let described = self.run(group, |group, step| {
-            Ok((!group.is_blank()).then(|| group.machine.describe(&step.topics())))
-        });
+        let described =
+            self.run(group, |group, step| Ok(group.exists().then(|| group.machine.describe(&step.topics()))));
         match described.await? {
             None => Ok(self.store().has_offsets(group).await?.then(GroupDescription::of_offsets_alone)),
             described => Ok(described),
@@ -84,9 +80,7 @@ impl Groups {
 
     /// Deletes a group without members, and its offsets (DeleteGroups).
     pub async fn delete(&self, group: &str) -> Result<(), GroupError> {
-        if self.run_short(group, |group, _| Ok(group.interests.is_empty())).await? {
-            self.check_exists(group).await?;
-        }
+        self.check_exists(group).await?;
         self.run(group, |group, step| {
             group.delete(step)?;
             // The offsets are deleted first. If a crash leaves a group without offsets, it can be deleted again.
@@ -179,7 +173,7 @@ impl Groups {
 
     /// Checks that the group has state or offsets.
     pub(super) async fn check_exists(&self, group: &str) -> Result<(), GroupError> {
-        let has_state = self.run(group, |group, _| Ok(!group.is_blank())).await?;
+        let has_state = self.run(group, |group, _| Ok(group.exists())).await?;
         if has_state || self.store().has_offsets(group).await? { Ok(()) } else { Err(GroupError::NotFound) }
     }
 

@@ -1,14 +1,13 @@
 //! Keeps a group's [interests](crate::consumers::start_positions) in step with its members and its topics, and stores them in the group's row.
 //!
-//! The step that changes a subscription stores the interests in the same commit.
+//! The step that changes a subscription stores the interests in the same commit. The offsets of new partitions are durable before that.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, mem, sync::Arc};
 
+use futures_util::future::OptionFuture;
 use ottla_coordinator::{Token, classic};
-use ottla_records::TopicId;
-use ottla_storage::{
-    GroupChange, GroupKind, GroupListing, GroupRow, GroupStore, OffsetKey, OffsetRow, StateStoreError,
-};
+use ottla_records::{LeaderEpoch, Offset, TopicId};
+use ottla_storage::{GroupChange, GroupKind, GroupRow, OffsetKey, OffsetRow, StateStoreError};
 
 use super::{
     classic_group::remove_members,
@@ -19,20 +18,11 @@ use super::{
     parts::GroupParts,
     step::Step,
 };
-use crate::{Topics, quoted};
+use crate::{Topics, consumers::start_positions::NotedEnds, quoted};
 
 /// Whether a row exists only for the interests of a group that never had members.
 pub(super) fn is_bare(row: &GroupRow) -> bool {
     row.kind == GroupKind::Classic && row.epoch == 0 && row.protocol_type.is_empty()
-}
-
-/// Whether clients see a stored group. They see none whose consumer only waits for its topic.
-pub(crate) async fn is_visible(
-    store: &dyn GroupStore,
-    group: &GroupListing,
-) -> Result<bool, StateStoreError> {
-    let may_be_bare = group.kind == Some(GroupKind::Classic) && group.protocol_type.is_empty();
-    Ok(!may_be_bare || store.has_offsets(&group.id).await?)
 }
 
 impl Group {
@@ -41,15 +31,14 @@ impl Group {
         let contents = parts.env.consumer_history.contents();
         let now = parts.env.clock.wall().0;
         for reader in contents.readers.iter().filter(|it| *it.group == *self.id && !it.is_forgotten(now)) {
-            self.interests.note_missing(&reader.topic, Some(TopicId(reader.topic_id)), reader.at);
+            self.interests.note_deleted_topic(&reader.topic, TopicId(reader.topic_id), reader.at);
         }
     }
 
     /// Whether a change of the topics concerns the group's interests.
     pub(super) fn must_follow(&self, topics: &Topics) -> bool {
-        self.has_members()
-            && !self.is_share_group()
-            && (self.interests.is_empty() || self.interests.lacks_topics(topics))
+        !self.is_share_group()
+            && (self.interests.is_behind(topics) || (self.has_members() && self.interests.is_empty()))
     }
 
     /// Adopts new topics. If a member may have a position in a deleted topic of the same name, it removes all members and returns `true`.
@@ -88,39 +77,38 @@ impl Group {
         let Subscription::Topics(names) = self.machine.subscription(&step.context.settings) else { return };
         let topics = parts.catalog.topics();
         let now = parts.env.clock.wall().0;
-        if !names.is_empty()
-            && let Some((fetcher, newest_log)) =
-                parts.env.consumer_watch.patterns.take(&self.id, parts.env.clock.monotonic())
-            && self.machine.has_client(fetcher)
-        {
-            self.newest_log = self.newest_log.min(newest_log);
+        if !names.is_empty() {
+            self.noted_ends.retain_topics(|id| topics.with_id(id).is_some_and(|it| names.contains(&it.name)));
         }
-        let creators = &parts.env.consumer_watch.creators;
-        let before_creation =
-            creators.newest_log(|it| self.machine.has_client(it), parts.env.clock.monotonic());
-        let newest_log = before_creation.map_or(self.newest_log, |it| it.min(self.newest_log));
-        let dropped = self.interests.follow_subscription(&names, &topics, newest_log, now);
+        let dropped = self.interests.follow_subscription(&names, &topics, self.newest_log, now);
         if dropped > 0 {
             let why = format!("group {} has too many, so it has forgotten {dropped}", quoted(&self.id));
             parts.env.failures.task_failed("remembering the deleted topics of a group", &why);
         }
     }
 
-    /// Ends the positions in partitions whose offsets go, and the interest in each topic that keeps none of the `committed` offsets.
-    pub(super) fn end_positions(&mut self, deleted: &[OffsetKey], committed: &[OffsetRow], topics: &Topics) {
+    /// Call it when offsets go. It ends the interest in each topic that keeps none of the `committed` ones.
+    pub(super) fn note_deleted_offsets(
+        &mut self,
+        deleted: &[OffsetKey],
+        committed: &[OffsetRow],
+        topics: &Topics,
+    ) {
         let gone: HashSet<_> = deleted.iter().collect();
         let kept: HashSet<_> =
             committed.iter().filter(|it| !gone.contains(&it.key)).map(|it| it.key.topic).collect();
         for key in deleted {
             match topics.with_id(key.topic) {
-                Some(topic) if kept.contains(&topic.id) => self.interests.end(topic, key.partition.0),
+                Some(topic) if kept.contains(&topic.id) => {
+                    self.interests.note_deleted(topic, key.partition.0)
+                }
                 Some(topic) => self.interests.forget(&topic.name),
                 None => {}
             }
         }
     }
 
-    /// Whether the memory of groups allows for more interests or positions. It raises a condition if it does not.
+    /// Whether the memory of groups allows for more interests or noted ends. It raises a condition if it does not.
     pub(super) fn has_room(step: &mut Step<'_>, bytes: usize) -> bool {
         !matches!(step.context.share.check(bytes), Err(Short::Full)) || step.grow(bytes, false).is_ok()
     }
@@ -129,14 +117,30 @@ impl Group {
     pub(super) fn store_interests(&mut self, step: &mut Step<'_>) {
         let changes = &step.outcome.changes;
         if self.is_share_group() || self.is_dead() {
-            (self.interests, self.row) = Default::default();
+            (self.interests, self.noted_ends, self.row) = Default::default();
             return;
         }
         let put = changes.iter().rposition(|it| matches!(it, GroupChange::PutGroup(_)));
         if put.is_some() && !step.outcome.keeps_interests {
             self.follow_subscription(step);
         }
+        if !self.has_members() {
+            self.noted_ends = NotedEnds::default();
+        }
         let is_changed = self.interests.take_change();
+        if is_changed {
+            let topics = step.context.parts.catalog.topics();
+            step.outcome.new_offsets.extend(self.interests.take_new_offsets(&topics));
+        }
+        if !step.outcome.new_offsets.is_empty() {
+            let offsets = mem::take(&mut step.outcome.new_offsets);
+            let stored = add_missing_offsets(step.context.parts.clone(), self.id.clone(), offsets);
+            let earlier = step.outcome.earlier_write.take();
+            step.outcome.earlier_write = Some(Box::pin(async {
+                OptionFuture::from(earlier).await.transpose()?;
+                stored.await
+            }));
+        }
         let changes = &mut step.outcome.changes;
         if let Some(GroupChange::PutGroup(row)) = put.map(|at| &mut changes[at]) {
             self.row = Some(row.clone());
@@ -151,4 +155,36 @@ impl Group {
             self.count_interests(&mut step.context.share);
         }
     }
+}
+
+/// Commits these offsets where the group has neither an offset nor a pending one. The group must take no commit meanwhile.
+async fn add_missing_offsets(
+    parts: Arc<GroupParts>,
+    group: Arc<str>,
+    mut offsets: Vec<(OffsetKey, Offset)>,
+) -> Result<(), StateStoreError> {
+    let store = parts.env.storage.groups();
+    offsets.sort();
+    let mut taken: HashSet<_> = store.pending_offsets(&group).await?.into_iter().collect();
+    let present = store.read_offsets(&group, offsets.iter().map(|it| it.0).collect()).await?;
+    taken.extend(present.iter().map(|it| it.key));
+    let committed_at = parts.env.clock.wall();
+    let stored = parts.catalog.while_topics_stay(|topics| {
+        let row = |(key, offset): (OffsetKey, Offset)| {
+            Some(OffsetRow {
+                key,
+                topic_name: topics.with_id(key.topic)?.name.clone(),
+                offset,
+                leader_epoch: LeaderEpoch::NONE,
+                metadata: String::new(),
+                committed_at,
+                expires_at: None,
+            })
+        };
+        store.commit_offsets(
+            &group,
+            offsets.into_iter().filter(|it| !taken.contains(&it.0)).filter_map(row).collect(),
+        )
+    });
+    stored.await
 }

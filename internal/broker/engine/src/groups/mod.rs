@@ -19,7 +19,7 @@
 //! | `patterns` | regular expressions in subscriptions, and the topics they match |
 //! | `pattern_syntax` | their syntax, which is RE2/J's |
 //! | `interests` | keeps a group's interests in step with its members and its topics |
-//! | `start_positions` | tells consumers where their group starts without a commit |
+//! | `start_positions` | gives a group its offsets where it has no valid commit |
 //! | `rejoining` | removes members whose positions may be beyond the end of a log |
 //! | `expiry` | the deletion of expired offsets |
 //! | `memory` | the memory budget of groups |
@@ -77,11 +77,10 @@ pub use deletions::{delete_group, delete_offsets, delete_share_offsets};
 pub use description::GroupDescription;
 pub(crate) use description::Subscription;
 pub use documents::UnreadableGroup;
-pub(crate) use documents::{last_member_left_at, read_classic, read_consumer, split_interests};
+pub(crate) use documents::{last_member_left_at, read_classic, read_consumer};
 pub use error::GroupError;
 pub use group::GroupOverview;
 pub use handle::Groups;
-pub(crate) use interests::is_visible;
 pub use offsets_topic::OffsetsTopic;
 pub use owner::Owner;
 pub use parts::GroupParts;

@@ -1,5 +1,6 @@
 //! Commits, fetches and deletes offsets. They exist only as rows, and the group in memory decides who may use them.
 
+use futures_util::future::join;
 use ottla_coordinator::{classic, consumer::Topics as _};
 use ottla_records::TopicId;
 use ottla_storage::{GroupKind, GroupStore, OffsetCursor, OffsetKey, OffsetPage, OffsetRow};
@@ -15,7 +16,8 @@ use super::{
     step::Step,
 };
 use crate::{
-    consumers::start_positions::INTEREST_BYTES, metadata::internal_topics::RESEND_GROUP_PREFIX,
+    consumers::start_positions::{INTEREST_BYTES, Question},
+    metadata::internal_topics::RESEND_GROUP_PREFIX,
     topics::losses::offsets_of,
 };
 
@@ -34,25 +36,27 @@ impl<F, S: FnOnce(&dyn GroupStore, &str, Vec<OffsetRow>) -> F> Commit<S> {
         group.machine.may_commit(&self.claim, &self.offsets, parts.env.clock.monotonic())
     }
 
-    fn begin(mut self, group: &Group, parts: &GroupParts) -> F {
+    fn begin(mut self, group: &mut Group, parts: &GroupParts) -> (F, Option<Question>) {
+        let question = group.noted_ends.note_commit(&self.offsets, self.claim.epoch >= 0);
         // A topic may have been deleted since the request was read. Its offsets are then left out. If a topic
         // still exists here, it can only be deleted after this commit, and its offsets are deleted with it.
-        parts.catalog.while_topics_stay(|topics| {
+        let stored = parts.catalog.while_topics_stay(|topics| {
             self.offsets.retain(|row| topics.with_id(row.key.topic).is_some());
             (self.store)(parts.env.storage.groups(), &group.id, self.offsets)
-        })
+        });
+        (stored, question)
     }
 }
 
 /// Whether commits show what a consumer reads. The marks of dead letters do not. Neither do the commits with metadata of a program
-/// that is no member, such as the mirror: it could not read a position, which has none.
+/// that is no member, such as the mirror: it could not read an offset that has none.
 pub(super) fn are_of_consumer(group: &str, are_of_member: bool, offsets: &[OffsetRow]) -> bool {
     !group.starts_with(RESEND_GROUP_PREFIX)
         && (are_of_member || offsets.iter().all(|it| it.metadata.is_empty()))
 }
 
 impl Group {
-    /// Begins an interest in the topics of a commit. A negative offset ends the position in its partition.
+    /// Begins an interest in the topics of a commit.
     fn note_commit(&mut self, offsets: &[OffsetRow], step: &mut Step<'_>) {
         let topics = step.context.parts.catalog.topics();
         let now = step.context.parts.env.clock.wall().0;
@@ -60,9 +64,6 @@ impl Group {
             let Some(topic) = topics.with_id(rows[0].key.topic) else { continue };
             if rows.iter().any(|it| it.offset.0 >= 0) && Self::has_room(step, INTEREST_BYTES) {
                 self.interests.note_commit(topic, Some(now));
-            }
-            for row in rows.iter().filter(|it| it.offset.0 < 0) {
-                self.interests.end(topic, row.key.partition.0);
             }
         }
     }
@@ -75,8 +76,11 @@ impl Groups {
         &self,
         group: &str,
         claim: CommitClaim,
-        offsets: Vec<OffsetRow>,
+        mut offsets: Vec<OffsetRow>,
     ) -> Result<(), GroupError> {
+        if claim.epoch >= 0 {
+            self.redirect_resets(group, &mut offsets).await?;
+        }
         // A reset is a commit without a membership.
         let reset = if claim.epoch < 0 { self.parts().awaited(group, &offsets) } else { Vec::new() };
         let begun =
@@ -92,6 +96,7 @@ impl Groups {
         group: &str,
         mut offsets: Vec<OffsetRow>,
     ) -> Result<(), GroupError> {
+        self.catch_up(group, None).await?;
         let reset = self.parts().awaited(group, &offsets);
         let begun = self.run_short(group, move |group, parts| {
             if group.machine.kind() == GroupKind::Share {
@@ -169,22 +174,24 @@ impl Groups {
             let at_once = at_once.ok().flatten();
             let waiting = waiting;
             let Some(commit) = waiting else { return at_once.unwrap_or(Err(GroupError::Stopping)) };
+            // The offsets of new partitions get a step of their own, so that they cannot replace this commit.
+            let followed = self.follow_topics(group);
             let in_step = self.run(group, move |group, step| {
-                let is_news = has_interests && !group.interests.knows(&commit.offsets);
-                if is_news {
-                    group.follow_topics(step);
-                }
                 commit.check(group, &step.context.parts)?;
-                if is_news {
+                if has_interests && !group.interests.knows(&commit.offsets) {
                     group.note_commit(&commit.offsets, step);
                 }
                 Ok(commit.begin(group, &step.context.parts))
             });
-            in_step.await
+            join(followed, in_step).await.1
         };
         // The check and the write share a round trip. The offsets of a replaced topic do no harm, because they have its old id.
         let (checked, begun) = tokio::join!(self.check_topics(group, &topics, |id| *id), begun);
-        checked.and(begun)
+        let (stored, question) = checked.and(begun)?;
+        if let Some(question) = question {
+            Box::pin(self.commit_noted_ends(group, question)).await;
+        }
+        Ok(stored)
     }
 
     /// The partitions for which open transactions have offsets of the group, sorted. Ask before you fetch offsets:
@@ -203,6 +210,7 @@ impl Groups {
     ) -> Result<Vec<OffsetRow>, GroupError> {
         self.may_fetch_offsets(group, claim).await?;
         self.check_topics(group, &keys, |key| key.topic).await?;
+        self.catch_up(group, Some(&keys)).await?;
         Ok(self.store().read_offsets(group, keys).await?)
     }
 
@@ -215,6 +223,9 @@ impl Groups {
         max: usize,
     ) -> Result<OffsetPage, GroupError> {
         self.may_fetch_offsets(group, claim).await?;
+        if from.is_none() {
+            self.catch_up(group, None).await?;
+        }
         Ok(self.store().read_offset_page(group, from, max).await?)
     }
 
@@ -256,6 +267,7 @@ impl Groups {
     pub async fn delete_offsets(&self, group: &str, keys: Vec<OffsetKey>) -> Result<Vec<bool>, GroupError> {
         self.check_exists(group).await?;
         self.check_topics(group, &keys, |key| key.topic).await?;
+        self.catch_up(group, None).await?;
         let committed = offsets_of(&self.parts().env, group).await?;
         let begun = self.run(group, move |group, step| {
             // Only the subscriptions of consumers and of streams groups can be read.
@@ -272,7 +284,7 @@ impl Groups {
             let deleted: Vec<bool> = keys.iter().map(is_free).collect();
             let free = keys.into_iter().zip(&deleted).filter(|(_, is_free)| **is_free).map(|(key, _)| key);
             let free = Vec::from_iter(free);
-            group.end_positions(&free, &committed, &step.context.parts.catalog.topics());
+            group.note_deleted_offsets(&free, &committed, &step.context.parts.catalog.topics());
             let stored = step.context.parts.env.storage.groups().delete_offsets(&group.id, free);
             Ok((deleted, stored))
         });

@@ -54,7 +54,7 @@ impl Owner {
         // The groups take over the readers that release 0.6 has noted. After a failure, the next review reads the consumer history.
         let _ = parts.env.consumer_history.synchronize().await;
         let deliverer = groups.clone();
-        scheduler.context.start(async move { deliverer.deliver_news().await });
+        scheduler.context.start(async move { deliverer.deliver_notices().await });
         // Otherwise the groups are loaded when the broker gains their shards.
         if parts.env.ownership.owns_all_shards() {
             load_all(&parts, &mut scheduler).await?;

@@ -1,4 +1,4 @@
-//! Makes the members of a group join again if one of them is ahead of the broker's data.
+//! Makes the members of a group join again if a consumer of its topic is ahead of the broker's data.
 //!
 //! The data may then be a snapshot that the start has not recognised. Some clients would move to the end of the log, and skip
 //! the records that were written since. Without their membership they cannot commit that, and they fetch their offsets again.
@@ -9,15 +9,15 @@ use ottla_coordinator::{
 };
 
 use super::{classic_group::remove_members, error::GroupError, group::Group, handle::Groups, step::Step};
-use crate::{Topic, consumers::fetch_positions::Fetcher, quoted};
+use crate::{Topic, quoted};
 
 /// For this long after a start, a position beyond the end of a log may come from the original of a snapshot.
 const AFTER_START_MS: i64 = 600_000;
 
 impl Groups {
-    /// Call it before a client learns that its position is beyond the end of a partition of this topic. It affects only the groups
-    /// in which that client reads the topic, each at most once after the restart of a single broker.
-    pub async fn note_fetch_beyond_end(&self, fetcher: Fetcher, topic: &Topic) {
+    /// Call it before a client learns that its position is beyond the end of a partition of this topic. A fetch names no group, so it
+    /// affects all that read the topic, each at most once after the restart of a single broker.
+    pub async fn note_fetch_beyond_end(&self, topic: &Topic) {
         let env = &self.parts().env;
         let is_recent = |time| env.time.millis_since(time) <= AFTER_START_MS;
         // The position may belong to the previous topic of this name.
@@ -25,27 +25,26 @@ impl Groups {
         if env.ownership.owns_all_shards()
             && is_recent(env.started_at)
             && !is_replaced
-            && let Err(error) = self.make_groups_of_client_rejoin(fetcher, topic).await
+            && let Err(error) = self.make_readers_rejoin(topic).await
         {
             env.failures.failed("removing the members of a group", &error);
         }
     }
 
-    async fn make_groups_of_client_rejoin(&self, fetcher: Fetcher, topic: &Topic) -> Result<(), GroupError> {
-        let may_be_ahead = move |group: &Group| group.is_inherited && group.machine.has_client(fetcher);
+    async fn make_readers_rejoin(&self, topic: &Topic) -> Result<(), GroupError> {
         for group in self.in_memory().await?.into_iter().filter(|it| it.members > 0) {
-            if !self.run_short(&group.id, move |group, _| Ok(may_be_ahead(group))).await? {
+            if !self.run_short(&group.id, |group, _| Ok(group.is_inherited)).await? {
                 continue;
             }
             let topic = topic.name.clone();
             self.ask_classic(&group.id, move |group, step, token| {
                 let mut members = Vec::new();
-                if may_be_ahead(group) && group.machine.subscription(&step.context.settings).may_have(&topic) {
+                if group.is_inherited && group.machine.subscription(&step.context.settings).may_have(&topic) {
                     group.is_inherited = false;
                     members = group.machine.describe(&step.topics()).into_committers();
                     // No condition: the members continue from their commits, and a consumer's own mistake looks the same.
                     tracing::warn!(
-                        "group {} must join again, because a member is ahead of topic {topic}; was the data directory restored?",
+                        "group {} must join again, because a consumer is ahead of topic {topic}; was the data directory restored?",
                         quoted(&group.id)
                     );
                 }

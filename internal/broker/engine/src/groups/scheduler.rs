@@ -120,19 +120,22 @@ impl Scheduler {
         run(group, &mut step);
         group.finish_step(&mut step, members);
         let Outcome { earlier_write, changes, replies, .. } = step.outcome;
-        if changes.is_empty() {
+        if changes.is_empty() && earlier_write.is_none() {
             replies.into_iter().for_each(|reply| reply(Ok(())));
             return false;
         }
         let id = group.id.clone();
-        let write = self.table.parts.env.storage.groups().change_groups(changes);
+        let parts = self.table.parts.clone();
+        let store = move |changes| parts.env.storage.groups().change_groups(changes);
+        let written: BoxFuture<_> = match earlier_write {
+            None => store(changes),
+            Some(earlier) if changes.is_empty() => earlier,
+            Some(earlier) => Box::pin(async move {
+                earlier.await?;
+                store(changes).await
+            }),
+        };
         self.writes.push(Box::pin(async move {
-            let written = async {
-                if let Some(earlier) = earlier_write {
-                    earlier.await?;
-                }
-                write.await
-            };
             let result = written.await;
             replies.into_iter().for_each(|reply| reply(result.clone()));
             Event::Written { id, is_durable: result.is_ok() }
@@ -259,7 +262,12 @@ impl Scheduler {
             group.row = Some(row).filter(|it| !is_bare(it));
             group.interests = interests;
         }
-        group.newest_log = self.table.parts.catalog.topics().newest_log();
+        let topics = self.table.parts.catalog.topics();
+        group.newest_log = topics.newest_log();
+        if group.has_members() {
+            let read = group.interests.names().filter_map(|name| topics.named(name));
+            read.for_each(|topic| group.noted_ends.close_topic(topic.id));
+        }
         group.adopt_noted_readers(&self.table.parts);
         group.count_memory(&mut self.context.share);
         group.count_interests(&mut self.context.share);

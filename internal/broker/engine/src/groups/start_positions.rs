@@ -1,199 +1,184 @@
-//! Tells consumers where their group starts in the partitions without a valid commit. [`crate::consumers::start_positions`] has the rules.
+//! Applies the rules of [`crate::consumers::start_positions`] to the requests of a group.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use ottla_records::{LogId, Offset, PartitionIndex, TopicId};
-use ottla_storage::{Log, OffsetKey, PeerService, Shard};
+use ottla_records::{LeaderEpoch, Offset, TopicId};
+use ottla_storage::{ClusterView, Log, OffsetKey, OffsetRow, PeerService, Shard, StateStoreError};
 use serde::Serialize;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::timeout;
 
 use super::{error::GroupError, group::Group, handle::Groups, step::Step};
 use crate::{
-    Topic,
+    Topics,
+    consumers::StoredGroups,
     consumers::start_positions::{
-        Assignee, CREATOR_CALL, Consumer, NEWS_CALL, News, POSITION_BYTES, Start, WATCH_CALL, WatchRequest,
-        WatchedPartition,
+        INTEREST_BYTES, NOTE_BYTES, NOTICE_CALL, Note, Notice, Question, Seen, WATCH_CALL, Watch, WatchCall,
     },
-    topics::{
-        losses::{COUNT_TIMEOUT, follow},
-        read::{Unread, first_unread},
-    },
+    topics::losses::follow,
 };
 
-/// A group that has never committed keeps a position for this long after records have arrived. Otherwise it would repeat them all
-/// at each rebalance.
-const UNCOMMITTED_MS_MAX: i64 = 60_000;
-/// The most partitions or news in one call to another broker.
+/// The most watches or notices in one call to another broker.
 const CALL_ITEMS_MAX: usize = 2000;
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A partition without a commit.
-#[derive(Clone)]
-struct Partition {
-    topic: Arc<Topic>,
-    index: i32,
-}
-
-/// The membership of a request's sender, and the group's start in each requested partition.
-struct Lookup {
-    /// `None` if the sender is no member.
-    member: Option<Assignee>,
-    has_committed: bool,
-    asked: Vec<(Partition, Start)>,
-}
-
-/// The answers to a request for offsets, and the changes that it causes.
-#[derive(Default)]
-struct Plan {
-    answers: Vec<(OffsetKey, Offset)>,
-    /// The partitions in which the sender gets no offset, so that its `auto.offset.reset` applies.
-    told: Vec<Partition>,
-    watched: Vec<WatchedPartition>,
-    /// The topics in which it gets the first record of a younger partition.
-    begun: Vec<Arc<Topic>>,
-    /// The topics in which it has found an empty partition.
-    with_empty: Vec<Arc<Topic>>,
-    ended: Vec<Partition>,
-}
-
-impl Partition {
-    fn log(&self) -> &Arc<dyn Log> {
-        &self.topic.partitions[self.index as usize]
-    }
-}
-
-impl Plan {
-    fn add(&mut self, partition: Partition, start: Start) {
-        let key = partition.topic.offset_key(partition.index);
-        let bounds = partition.log().bounds();
-        let first_record = bounds.log_start.max(Offset::ZERO);
-        let watch = |offset: Offset, is_position| WatchedPartition {
-            topic: key.topic.0,
-            partition: partition.index,
-            log: partition.log().id().0,
-            offset: offset.0,
-            is_position,
-        };
-        match start {
-            Start::FirstRecord => {
-                self.begun.push(partition.topic);
-                return self.answers.push((key, first_record));
-            }
-            Start::Position { offset, .. } if offset <= first_record => {
-                return self.answers.push((key, first_record));
-            }
-            // A member with `earliest` would skip the records before it, so it only replaces the end.
-            Start::Position { offset, .. } => self.watched.push(watch(offset, true)),
-            // The leader has not answered.
-            Start::Open if bounds.high_watermark.0 < 0 => return,
-            Start::Open if bounds.last_stable <= bounds.log_start => {
-                self.with_empty.push(partition.topic.clone())
-            }
-            Start::Open => self.watched.push(watch(bounds.last_stable, false)),
-        }
-        self.told.push(partition);
-    }
-}
+/// How many groups are listed at a time. An id can have 32 KiB.
+const GROUP_PAGE: usize = 64;
+/// KafkaJS commits this offset to reset a partition to its end.
+const LATEST: Offset = Offset(-1);
 
 impl Groups {
-    /// The offsets at which the group starts in these partitions, which have no commit. If a member asks, the brokers watch its start in the others.
-    ///
-    /// `has_commits` tells whether the caller has found commits in other partitions.
-    pub async fn fetch_positions(
-        &self,
-        group: &str,
-        consumer: Consumer,
-        keys: Vec<OffsetKey>,
-        has_commits: bool,
-    ) -> Result<Vec<(OffsetKey, Offset)>, GroupError> {
-        let Lookup { member, has_committed, asked } = self.look_up(group, consumer, keys).await?;
-        let env = &self.parts().env;
-        let _followed = follow(env, asked.iter().map(|it| it.0.log()).collect()).await;
-        let (now, deadline, mut plan) = (env.clock.wall().0, Instant::now() + COUNT_TIMEOUT, Plan::default());
-        for (partition, mut start) in asked {
-            if !has_committed
-                && !has_commits
-                && timeout_at(deadline, has_old_records(partition.log(), start, now)).await.unwrap_or(false)
-            {
-                plan.ended.push(partition.clone());
-                start = Start::Open;
-            }
-            plan.add(partition, start);
-        }
-        let Plan { mut answers, told, watched, mut begun, mut with_empty, ended } = plan;
-        let Some(member) = member else { return Ok(answers) };
-        begun.dedup_by_key(|it| it.id);
-        with_empty.dedup_by_key(|it| it.id);
-        if !begun.is_empty() || !with_empty.is_empty() || !ended.is_empty() {
-            let empty = self.empty_partitions(&with_empty).await;
-            self.change(group, move |group, step| group.change_positions(&ended, &begun, &empty, step))
-                .await?;
-        }
-        if !self.watch_starts(group, consumer, &watched).await {
-            // The member's question for the end may reach a broker without a watch.
-            let key = |it: &WatchedPartition| OffsetKey {
-                topic: TopicId(it.topic),
-                partition: PartitionIndex(it.partition),
-            };
-            answers.extend(watched.iter().filter(|it| it.is_position).map(|it| (key(it), Offset(it.offset))));
-        } else if !told.is_empty() {
-            let noted = self.run_short(group, move |group, _| {
-                told.iter().for_each(|it| group.interests.note_told(&it.topic, it.index, member));
-                Ok(())
-            });
-            noted.await?;
-        }
-        Ok(answers)
-    }
-
-    /// The positions of a group that has committed, by topic. A commit in the same partition wins.
-    pub async fn list_positions(
-        &self,
-        group: &str,
-    ) -> Result<Vec<(Arc<Topic>, Vec<(i32, Offset)>)>, GroupError> {
-        self.run_short(group, |group, parts| {
+    /// Rule 1: gives the group its offsets in new partitions, so that a read finds them. `keys` limits the topics that matter.
+    pub(super) async fn catch_up(&self, group: &str, keys: Option<&[OffsetKey]>) -> Result<(), GroupError> {
+        let mut wanted = keys.map(|keys| Vec::from_iter(keys.iter().map(|it| it.topic)));
+        wanted.iter_mut().for_each(Vec::dedup);
+        let is_behind = self.run_short(group, move |group, parts| {
             let topics = parts.catalog.topics();
-            let interests = &group.interests;
-            let names = interests.names().filter(|_| interests.has_committed());
-            let known = names.filter_map(|it| topics.named(it)).filter(|it| !it.is_internal);
-            Ok(known.map(|it| (it.clone(), interests.positions_in(it).collect())).collect())
-        })
-        .await
+            Ok(match wanted {
+                Some(ids) => {
+                    ids.iter().filter_map(|id| topics.with_id(*id)).any(|it| group.interests.is_behind_in(it))
+                }
+                None => group.interests.is_behind(&topics),
+            })
+        });
+        match is_behind.await {
+            Ok(true) => self.follow_topics(group).await,
+            // The owner reports an unreadable group, whose offsets are still right.
+            Ok(false) | Err(GroupError::Unreadable(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
-    /// The first records of the partitions in which these commits of a member lie before them.
+    pub(super) async fn follow_topics(&self, group: &str) -> Result<(), GroupError> {
+        self.change(group, |group, step| _ = group.follow_topics(step)).await
+    }
+
+    /// Rule 2: notes the ends of partitions in which a client has found no commit. Call it before the client learns that.
     ///
-    /// Some clients compare their commit with the bounds themselves, and would go to the end without a fetch.
-    pub async fn raise_commits(
+    /// `resets_by_topic` tells whether the client can have another `auto.offset.reset` for each topic.
+    pub async fn note_ends(
         &self,
         group: &str,
-        consumer: Consumer,
-        commits: Vec<(OffsetKey, Offset)>,
-    ) -> Result<Vec<(OffsetKey, Offset)>, GroupError> {
-        if !self.run_short(group, move |group, _| Ok(group.machine.has_client(consumer.fetcher))).await? {
-            return Ok(Vec::new());
+        mut keys: Vec<OffsetKey>,
+        resets_by_topic: bool,
+    ) -> Result<(), GroupError> {
+        let keys = self.run_short(group, |group, _| {
+            keys.retain(|key| group.has_members() && group.noted_ends.lacks(key));
+            Ok(keys)
+        });
+        let keys = keys.await?;
+        if keys.is_empty() {
+            return Ok(());
         }
         let env = &self.parts().env;
         let topics = self.parts().catalog.topics();
-        let log = |key: &OffsetKey| topics.with_id(key.topic)?.partition(key.partition.0);
-        let _followed = follow(env, commits.iter().filter_map(|it| log(&it.0)).collect()).await;
-        let raise = |(key, offset): &(OffsetKey, Offset)| {
-            Some((*key, log(key)?.bounds().log_start)).filter(|it| it.1 > *offset)
+        let logs = Vec::from_iter(keys.into_iter().filter_map(|key| Some((key, log_of(&topics, &key)?))));
+        let view = env.ownership.view();
+        let _followed = follow(env, logs.iter().map(|it| it.1).collect()).await;
+        let brokers = brokers_in(&view);
+        let id = env.random.next_u64();
+        let note = |log: &Arc<dyn Log>| {
+            // Without an answer of its leader, a log has no bounds.
+            let bounds = Some(log.bounds()).filter(|it| it.high_watermark.0 >= 0)?;
+            let end = bounds.last_stable;
+            let watch = (end > bounds.log_start).then(|| Watch { id, log: log.id().0, end: end.0 });
+            Some(Note {
+                end,
+                watch,
+                leader_epoch: leader_epoch(&view, log),
+                brokers: brokers.clone(),
+                resets_by_topic,
+            })
         };
-        Ok(commits.iter().filter_map(raise).collect())
+        let notes = Vec::from_iter(logs.into_iter().map(|(key, log)| (key, note(log))));
+        // A broker that misses the call has no watch to report.
+        self.ask_brokers(WatchCall::Begin, notes.iter().filter_map(|(_, it)| it.as_ref()?.watch).collect())
+            .await;
+        self.change(group, |group, step| group.add_notes(notes, step)).await
     }
 
-    /// Tells all brokers that a client has created a topic after this log. If it is a consumer, it will soon join at any of them.
-    pub async fn announce_creator(&self, consumer: Consumer, newest_log: LogId) {
+    /// Rule 2: gives the group the noted ends at which it has provably begun. After a failure, it starts there as in Kafka.
+    pub(super) async fn commit_noted_ends(&self, group: &str, question: Question) {
+        let committed = question.committed.iter().map(|(key, note, _)| (*key, note));
+        let notes = Vec::from_iter(committed.chain(question.open.iter().map(|(key, note)| (*key, note))));
+        let seen = if question.open.is_empty() { BTreeMap::new() } else { self.requests_since(&notes).await };
+        let mut watches =
+            Vec::from_iter(notes.into_iter().filter_map(|(key, note)| Some((key, note.watch?))));
+        let concluded = self.run(group, move |group, step| {
+            step.outcome.new_offsets.extend(group.noted_ends.conclude(&question, &seen));
+            watches.retain(|(key, _)| !group.noted_ends.is_open(key));
+            Ok(watches)
+        });
+        if let Ok(ended) = concluded.await {
+            self.ask_brokers(WatchCall::End, ended.into_iter().map(|it| it.1).collect()).await;
+        }
+    }
+
+    /// Rule 3: the first records of the partitions in which these commits lie before them.
+    pub async fn first_records_after(&self, commits: Vec<(OffsetKey, Offset)>) -> Vec<(OffsetKey, Offset)> {
+        let topics = self.parts().catalog.topics();
+        let _followed =
+            follow(&self.parts().env, commits.iter().filter_map(|it| log_of(&topics, &it.0)).collect()).await;
+        let raise = |(key, offset): &(OffsetKey, Offset)| {
+            Some((*key, log_of(&topics, key)?.bounds().log_start)).filter(|it| it.1 > *offset)
+        };
+        commits.iter().filter_map(raise).collect()
+    }
+
+    /// Rule 3: a member that gives up a commit whose records are gone commits the first record instead.
+    pub(super) async fn redirect_resets(
+        &self,
+        group: &str,
+        offsets: &mut [OffsetRow],
+    ) -> Result<(), GroupError> {
+        let keys = Vec::from_iter(offsets.iter().filter(|it| it.offset == LATEST).map(|it| it.key));
+        if !keys.is_empty() {
+            let replaced = self.store().read_offsets(group, keys).await?;
+            let commits = replaced.into_iter().filter(|it| it.offset.0 >= 0).map(|it| (it.key, it.offset));
+            let starts = BTreeMap::from_iter(self.first_records_after(commits.collect()).await);
+            for row in offsets.iter_mut().filter(|it| it.offset == LATEST) {
+                row.offset = starts.get(&row.key).copied().unwrap_or(LATEST);
+            }
+        }
+        Ok(())
+    }
+
+    /// Rule 3: whether a group may have one of these offsets in a topic. A fetch there is then no position of a deleted topic.
+    pub async fn is_any_committed(&self, topic: TopicId, offsets: &BTreeMap<OffsetKey, Offset>) -> bool {
+        let search = async {
+            let mut readers = StoredGroups::of_topic(self.store(), topic, GROUP_PAGE);
+            while let Some(group) = readers.next().await? {
+                let rows = self.store().read_offsets(&group.id, offsets.keys().copied().collect()).await?;
+                if rows.iter().any(|row| offsets.get(&row.key) == Some(&row.offset)) {
+                    return Ok(true);
+                }
+            }
+            Ok::<_, StateStoreError>(false)
+        };
+        !matches!(timeout(CALL_TIMEOUT, search).await, Ok(Ok(false)))
+    }
+
+    /// Takes the notices of this broker to their groups, as long as the owner runs.
+    pub(super) async fn deliver_notices(&self) -> ! {
+        loop {
+            let batch = self.parts().env.consumer_watch.outbox.take().await;
+            join_all(Vec::from_iter(batch.into_iter().map(|(group, all)| self.deliver(group, all)))).await;
+        }
+    }
+
+    /// If this fails, the group starts as in Kafka. A failure of the store has its own condition.
+    async fn deliver(&self, group: Arc<str>, notices: Vec<Notice>) {
         let env = &self.parts().env;
-        env.consumer_watch.creators.add(consumer.fetcher, newest_log, env.clock.monotonic());
-        let view = env.ownership.view();
-        let body = call(CREATOR_CALL, &(consumer.fetcher, newest_log.0));
-        let others = view.nodes.iter().filter(|it| it.id != env.settings().node_id);
-        let ask = |node| env.ownership.peers().ask(node, PeerService::Engine, body.clone(), CALL_TIMEOUT);
-        join_all(Vec::from_iter(others.map(|it| ask(it.id)))).await;
+        if env.ownership.coordinates(&group) {
+            let _ = self.change(&group, move |group, step| group.apply_notices(notices, step)).await;
+        } else if let Some(node) = env.ownership.view().leader(Shard::of_name(&group)).node
+            && node != env.settings().node_id
+        {
+            for notices in notices.chunks(CALL_ITEMS_MAX) {
+                let body = call(NOTICE_CALL, &(&group, notices));
+                let _ = env.ownership.peers().ask(node, PeerService::Engine, body, CALL_TIMEOUT).await;
+            }
+        }
     }
 
     /// Returns when the change is durable.
@@ -209,148 +194,92 @@ impl Groups {
         changed.await
     }
 
-    async fn look_up(
-        &self,
-        group: &str,
-        consumer: Consumer,
-        keys: Vec<OffsetKey>,
-    ) -> Result<Lookup, GroupError> {
-        self.run_short(group, move |group, parts| {
-            let epoch =
-                group.row.as_ref().map(|it| it.epoch).filter(|_| group.machine.has_client(consumer.fetcher));
-            let member = epoch.map(|epoch| Assignee { connection: consumer.connection, epoch });
-            let topics = parts.catalog.topics();
-            let has_committed = group.interests.has_committed();
-            let partition = |key: &OffsetKey| {
-                let index = key.partition.0;
-                let topic = topics
-                    .with_id(key.topic)
-                    .filter(|it| !it.is_internal && it.partition(index).is_some())?;
-                let start = group.interests.start(topic, index, member)?;
-                // Nothing would ever end the position of a consumer that neither joins nor commits.
-                let applies = member.is_some() || (has_committed && start != Start::Open);
-                applies.then(|| (Partition { topic: topic.clone(), index }, start))
-            };
-            Ok(Lookup { member, has_committed, asked: keys.iter().filter_map(partition).collect() })
-        })
-        .await
-    }
-
-    /// All empty partitions of these topics, so that one write gives them their positions. sarama asks for each one separately.
-    async fn empty_partitions(&self, topics: &[Arc<Topic>]) -> Vec<Partition> {
-        let _followed =
-            follow(&self.parts().env, topics.iter().flat_map(|it| &it.partitions).collect()).await;
-        let all = topics.iter().flat_map(|topic| {
-            (0..topic.partitions.len() as i32).map(|index| Partition { topic: topic.clone(), index })
+    /// The requests in the partitions that still have older records, if nobody has fetched any of them. Any doubt leaves a partition out.
+    async fn requests_since(&self, notes: &[(OffsetKey, &Note)]) -> BTreeMap<OffsetKey, Seen> {
+        let env = &self.parts().env;
+        let topics = self.parts().catalog.topics();
+        let view = env.ownership.view();
+        let brokers = brokers_in(&view);
+        let watched = notes.iter().filter_map(|(key, note)| {
+            let log = log_of(&topics, key)?;
+            let has_moved = note.leader_epoch != leader_epoch(&view, log) || note.brokers != brokers;
+            Some((*key, log, note.watch.filter(|_| !has_moved)?))
         });
-        all.filter(|it| (Offset::ZERO..=it.log().bounds().log_start).contains(&it.log().bounds().last_stable))
-            .collect()
+        let watched = Vec::from_iter(watched);
+        let seen = self.ask_brokers(WatchCall::Report, watched.iter().map(|it| it.2).collect()).await;
+        let _followed = follow(env, watched.iter().map(|it| it.1).collect()).await;
+        let with_records = watched.iter().zip(seen).filter(|((_, log, watch), _)| {
+            let bounds = log.bounds();
+            bounds.high_watermark.0 >= 0 && bounds.log_start.0 < watch.end
+        });
+        with_records.filter_map(|((key, ..), seen)| Some((*key, seen?))).collect()
     }
 
-    /// Lets all brokers watch where a member begins, because it may not fetch from the leaders. Returns whether they all do.
-    async fn watch_starts(&self, group: &str, consumer: Consumer, partitions: &[WatchedPartition]) -> bool {
+    /// Returns for each watch what all brokers together have seen, if each has it. A member need not fetch from the leader.
+    async fn ask_brokers(&self, kind: WatchCall, watches: Vec<Watch>) -> Vec<Option<Seen>> {
         let env = &self.parts().env;
         let view = env.ownership.view();
         let own_id = env.settings().node_id;
-        let mut calls = Vec::new();
-        let mut is_watched = true;
-        for partitions in partitions.chunks(CALL_ITEMS_MAX) {
-            let request = WatchRequest {
-                group: group.into(),
-                fetcher: consumer.fetcher,
-                partitions: partitions.into(),
-            };
-            is_watched &= env.consumer_watch.starts.watch(&request, env.clock.monotonic());
-            for node in view.nodes.iter().filter(|it| it.id != own_id) {
-                let body = call(WATCH_CALL, &request);
-                calls.push(env.ownership.peers().ask(node.id, PeerService::Engine, body, CALL_TIMEOUT));
+        let ask = async |node, watches: &[Watch]| {
+            let body = call(WATCH_CALL, &(kind, watches));
+            let answer =
+                env.ownership.peers().ask(node, PeerService::Engine, body, CALL_TIMEOUT).await.ok()?;
+            serde_json::from_slice::<Vec<Option<Seen>>>(&answer).ok()
+        };
+        let mut all = Vec::new();
+        for watches in watches.chunks(CALL_ITEMS_MAX) {
+            let mut sums = env.consumer_watch.fetches.answer(kind, watches);
+            let others = view.nodes.iter().filter(|it| it.id != own_id);
+            for answer in join_all(Vec::from_iter(others.map(|it| ask(it.id, watches)))).await {
+                let mut answer = answer.into_iter().flatten();
+                sums.iter_mut()
+                    .for_each(|sum| *sum = sum.zip(answer.next().flatten()).map(|(sum, it)| sum.and(it)));
             }
+            all.extend(sums);
         }
-        join_all(calls).await.iter().all(|it| it.as_ref().is_ok_and(Bytes::is_empty)) && is_watched
-    }
-
-    /// Takes the news of this broker to their groups, as long as the owner runs.
-    pub(super) async fn deliver_news(&self) -> ! {
-        loop {
-            let batch = self.parts().env.consumer_watch.outbox.take().await;
-            join_all(Vec::from_iter(batch.into_iter().map(|(group, news)| self.deliver(group, news)))).await;
-        }
-    }
-
-    /// If this fails, the group lacks a position, and the review reports a skip. A failure of the store has its own condition.
-    async fn deliver(&self, group: Arc<str>, news: Vec<News>) {
-        let env = &self.parts().env;
-        if env.ownership.coordinates(&group) {
-            let _ = self.change(&group, move |group, step| group.apply_news(news, step)).await;
-        } else if let Some(node) = env.ownership.view().leader(Shard::of_name(&group)).node
-            && node != env.settings().node_id
-        {
-            for news in news.chunks(CALL_ITEMS_MAX) {
-                let body = call(NEWS_CALL, &(&group, news));
-                let _ = env.ownership.peers().ask(node, PeerService::Engine, body, CALL_TIMEOUT).await;
-            }
-        }
+        all
     }
 }
 
 impl Group {
-    fn change_positions(
-        &mut self,
-        ended: &[Partition],
-        begun: &[Arc<Topic>],
-        empty: &[Partition],
-        step: &mut Step<'_>,
-    ) {
-        if self.follow_topics(step) {
-            return;
-        }
-        let now = step.context.parts.env.clock.wall().0;
-        ended.iter().for_each(|it| self.interests.end(&it.topic, it.index));
-        begun.iter().for_each(|topic| self.interests.begin(topic, now));
-        if Self::has_room(step, empty.len() * POSITION_BYTES) {
-            empty.iter().for_each(|it| self.interests.set(&it.topic, it.index, Offset::ZERO, now));
-        }
-    }
-
-    fn apply_news(&mut self, news: Vec<News>, step: &mut Step<'_>) {
-        if !Self::has_room(step, news.len() * POSITION_BYTES) {
-            return;
-        }
+    fn add_notes(&mut self, notes: Vec<(OffsetKey, Option<Note>)>, step: &mut Step<'_>) {
         let topics = step.context.parts.catalog.topics();
-        let now = step.context.parts.env.clock.wall().0;
-        for news in news {
-            match news {
-                News::MissingTopic(name) => self.interests.note_missing(&name, None, now),
-                News::AllTopics { .. } if self.has_members() => {}
-                News::AllTopics { fetcher, newest_log } => {
-                    let env = &step.context.parts.env;
-                    env.consumer_watch.patterns.add(
-                        &self.id,
-                        fetcher,
-                        LogId(newest_log),
-                        env.clock.monotonic(),
-                    );
-                }
-                News::Began { topic, partition, offset } => {
-                    if let Some(topic) = topics.with_id(TopicId(topic)) {
-                        self.interests.set(topic, partition, Offset(offset), now);
-                    }
-                }
+        let subscription = self.machine.subscription(&step.context.settings);
+        let has_room = Self::has_room(step, notes.len() * NOTE_BYTES);
+        for (key, note) in notes {
+            match topics.with_id(key.topic).filter(|it| subscription.may_have(&it.name)) {
+                Some(topic) if has_room && !topic.is_internal => self.noted_ends.add(key, note),
+                Some(topic) => self.noted_ends.close_topic(topic.id),
+                None => {}
             }
         }
     }
+
+    fn apply_notices(&mut self, notices: Vec<Notice>, step: &mut Step<'_>) {
+        let now = step.context.parts.env.clock.wall().0;
+        for notice in notices {
+            match notice {
+                Notice::MissingTopic(asker, name) if Self::has_room(step, INTEREST_BYTES + name.len()) => {
+                    self.interests.note_missing(&name, asker, now);
+                }
+                Notice::NoConsumer(asker) => self.interests.note_no_consumer(asker),
+                Notice::MissingTopic(..) | Notice::NewPartitions => {}
+            }
+        }
+        self.follow_topics(step);
+    }
 }
 
-/// Whether a member has had the position, and records after it, for longer than a group without commits keeps it.
-async fn has_old_records(log: &Arc<dyn Log>, start: Start, now: i64) -> bool {
-    let Start::Position { offset, assigned_at } = start else { return false };
-    let is_old = |time: i64| time < now - UNCOMMITTED_MS_MAX;
-    let bounds = log.bounds();
-    is_old(assigned_at)
-        && matches!(
-            first_unread(log, offset.max(bounds.log_start)..bounds.last_stable).await,
-            Unread::At(_, time) if is_old(time.0)
-        )
+fn log_of<'a>(topics: &'a Topics, key: &OffsetKey) -> Option<&'a Arc<dyn Log>> {
+    topics.with_id(key.topic)?.partition(key.partition.0)
+}
+
+fn leader_epoch(view: &ClusterView, log: &Arc<dyn Log>) -> LeaderEpoch {
+    view.leader(Shard::of_log(log.id())).epoch
+}
+
+fn brokers_in(view: &ClusterView) -> Arc<[i32]> {
+    view.nodes.iter().map(|it| it.id).collect()
 }
 
 fn call(name: &[u8], content: &impl Serialize) -> Bytes {

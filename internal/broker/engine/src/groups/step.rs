@@ -9,8 +9,8 @@ use ottla_coordinator::{
     classic::{self, Joining},
     consumer::{self, TopicInfo},
 };
-use ottla_records::TopicId;
-use ottla_storage::{BoxFuture, GroupChange, GroupKind, OffsetRow, StateStoreError, StoredGroup};
+use ottla_records::{Offset, TopicId};
+use ottla_storage::{BoxFuture, GroupChange, GroupKind, OffsetKey, OffsetRow, StateStoreError, StoredGroup};
 use tokio::sync::oneshot;
 
 use super::{
@@ -22,7 +22,7 @@ use super::{
     patterns::{Resolved, SubscribedPattern},
     settings::GroupSettings,
 };
-use crate::{Topics, consumers::fetch_positions::Fetcher};
+use crate::Topics;
 
 /// Takes the answer to a request. The receiver may be gone.
 pub(super) type Requester<T> = oneshot::Sender<Result<T, GroupError>>;
@@ -70,11 +70,6 @@ pub(super) trait StateMachine: Any + Send {
     ) -> Result<(), GroupError>;
 
     fn may_fetch_offsets(&self, claim: &FetchClaim) -> Result<(), GroupError>;
-
-    /// Whether a member that commits offsets has this client id and address.
-    fn has_client(&self, _: Fetcher) -> bool {
-        false
-    }
 
     /// Marks the group as dead. Fails if it has members.
     fn delete(&mut self) -> Result<(), GroupError>;
@@ -139,9 +134,11 @@ pub(super) struct Step<'a> {
 /// The effects of a step. The changes are stored before the replies are sent.
 #[derive(Default)]
 pub(super) struct Outcome {
-    /// A store operation that was started before the changes and belongs to them.
+    /// A store operation that must succeed before the changes are stored.
     pub(super) earlier_write: Option<BoxFuture<Result<(), StateStoreError>>>,
     pub(super) changes: Vec<GroupChange>,
+    /// The offsets that the group gets, unless it has others in these partitions.
+    pub(super) new_offsets: Vec<(OffsetKey, Offset)>,
     pub(super) replies: Vec<Reply>,
     /// The group's new state machine, if the step changes its kind.
     pub(super) successor: Option<Box<dyn StateMachine>>,

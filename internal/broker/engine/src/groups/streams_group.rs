@@ -22,7 +22,7 @@ use super::{
     settings::GroupSettings,
     step::{StateMachine, Step},
 };
-use crate::{consumers::fetch_positions::Fetcher, is_internal, validate};
+use crate::{is_internal, validate};
 
 impl Groups {
     /// Handles the heartbeat of a member, which joins, stays or leaves (StreamsGroupHeartbeat).
@@ -188,10 +188,6 @@ impl StateMachine for StreamsGroup {
 
     fn may_fetch_offsets(&self, claim: &FetchClaim) -> Result<(), GroupError> {
         Ok(self.check_epoch(&claim.member_id.clone().unwrap_or_else(|| "".into()), claim.epoch)?)
-    }
-
-    fn has_client(&self, client: Fetcher) -> bool {
-        self.members().values().any(|it| Fetcher::new(&it.client.id, &it.client.host) == client)
     }
 
     fn delete(&mut self) -> Result<(), GroupError> {

@@ -26,7 +26,7 @@ pub use self::{
 use crate::{
     Broker,
     consumers::StoredGroups,
-    groups::{GroupDescription, GroupError, GroupOverview, Groups, is_visible},
+    groups::{GroupDescription, GroupError, GroupOverview, Groups},
 };
 
 /// The state of a group with members, if its coordinator has not reported it.
@@ -146,9 +146,6 @@ async fn first_stored(
     let mut first = Vec::new();
     let mut stored_groups = StoredGroups::all(store, GROUP_PAGE);
     while let Some(group) = stored_groups.next().await? {
-        if !is_visible(store, &group).await? {
-            continue;
-        }
         let Some(rest) = bytes_left.checked_sub(group_bytes(&group.id, &group.protocol_type)) else {
             return Ok((first, true));
         };

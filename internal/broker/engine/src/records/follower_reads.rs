@@ -89,7 +89,7 @@ pub(crate) fn note_for_peer(env: &Env, mut body: &[u8]) {
             positions.note_end((log, fetcher), from, now, len_max);
         } else {
             let fetched = Fetched { log, from, reached, is_eventful: kind == EVENTFUL_FETCH };
-            positions.note(fetcher, None, [fetched].into_iter(), now, len_max);
+            positions.note(fetcher, [fetched].into_iter(), now, len_max);
         }
     }
 }

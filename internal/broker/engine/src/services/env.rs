@@ -119,8 +119,7 @@ impl Env {
 
     /// Finds the new topics that those clients will read. Call it before any client can see `topics`.
     pub(crate) fn note_topics(&self, topics: &Topics) {
-        let now = self.clock.monotonic();
-        self.consumer_watch.resets.note_recreated(self.fetch_positions.note_topics(topics, now), now);
+        self.fetch_positions.note_topics(topics, self.clock.monotonic());
     }
 
     pub(crate) fn settings(&self) -> Arc<BrokerSettings> {

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::{
     Env, Topic, Topics,
     consumers::{
-        StoredGroups,
+        StoredGroups, has_never_committed,
         history::{Change, Deletion, Loss, LossCause},
         visit_offsets,
     },
@@ -127,16 +127,14 @@ pub(crate) async fn record_expiry(
     }
 }
 
-/// Whether records of a topic may wait for a group. `starts` count in the partitions that lack one of its `offsets`.
+/// Whether records of a topic may wait for a group.
 pub(crate) async fn has_unread(
     env: &Env,
     topic: &Topic,
     offsets: &[OffsetRow],
-    starts: Vec<(OffsetKey, Offset)>,
     has_had_members: bool,
 ) -> bool {
-    let mut positions = GroupPositions::of_offsets(offsets, has_had_members);
-    positions.stored.splice(..0, starts.into_iter().map(|(key, offset)| (key, offset, 0)));
+    let positions = GroupPositions::of_offsets(offsets, has_had_members);
     let _followed = follow(env, topic.partitions.iter().collect()).await;
     let count = count_unread(env, topic, &positions).await;
     count.records > 0 || count.is_partial
@@ -367,6 +365,9 @@ async fn positions_in(
     if group.kind != Some(GroupKind::Share) {
         let keys = (0..topic.partitions.len() as i32).map(|it| topic.offset_key(it));
         let rows = env.storage.groups().read_offsets(&group.id, keys.collect()).await?;
+        if has_never_committed(env.storage.groups(), &group.id, &rows).await? {
+            return Ok(GroupPositions::default());
+        }
         return Ok(GroupPositions::of_offsets(&rows, !group.protocol_type.is_empty()));
     }
     let rows = env.storage.groups().shares(&group.id, None).await?;

@@ -175,7 +175,7 @@ async fn exchange(
         };
         queue.close();
         if context.session.has_share_sessions.get() {
-            context.share_sessions.end_fetches_of(context.peer);
+            context.share_sessions.end_fetches_of(context.session.connection.id);
         }
         // The first request is usually ApiVersions.
         let is_new = context.session.connection.usage.requests.get() <= 2;
@@ -241,6 +241,7 @@ fn admit(context: &Context, header: &RequestHeader) -> Result<(), Ended> {
         return Err(Ended::misbehaved(why, format!("the client sent {api}, but {why}")));
     }
     context.note_library(header);
+    context.note_role(header.api_key);
     context.note_zone(header.client_id.as_deref());
     metrics::request(&context.session.connection, header);
     context.broker().metrics().note_activity();

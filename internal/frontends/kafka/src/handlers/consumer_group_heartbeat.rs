@@ -40,6 +40,7 @@ pub(crate) fn handle(
     client_id: Option<Str>,
     request: ConsumerGroupHeartbeatRequest,
 ) -> Reply {
+    context.session.has_joined.set(true);
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, client_id.unwrap_or_default(), request)))
 }

@@ -52,7 +52,7 @@ pub(crate) fn handle(
             return Ok(Reply::Now(frame(call.correlation_id, call.version, &response)?));
         }
     };
-    context.session.joined_at.set(Some(context.broker().clock().monotonic()));
+    context.session.note_join(&request.group_id, context.broker().clock().monotonic());
     let broker = context.broker().clone();
     let groups = context.groups.clone();
     let stopping = context.stopping.clone();

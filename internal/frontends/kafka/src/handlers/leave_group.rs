@@ -25,7 +25,7 @@ use crate::{
 const SEVERAL_FROM: i16 = 3;
 
 pub(crate) fn handle(context: &Context, call: Call, request: LeaveGroupRequest) -> Reply {
-    context.session.joined_at.set(None);
+    context.session.note_leave(&request.group_id);
     let context = context.clone();
     Reply::Later(Box::pin(answer(context, call, request)))
 }

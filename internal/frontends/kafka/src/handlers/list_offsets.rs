@@ -11,12 +11,11 @@
 //!
 //! Version 0 gets a list of offsets: the starts of the newest segments that are not newer than the time. From
 //! version 4 on, an offset comes with its leader epoch (KIP-320). For consumers of committed records, the log ends at
-//! the last stable offset. A consumer that would skip records gets [an earlier offset](ottla_engine::consumers::start_positions) for -1.
+//! the last stable offset. A connection that [resets after lost records](ottla_engine::consumers::start_positions) gets the log start for -1.
 
 use std::sync::Arc;
 
 use ottla_engine::{
-    consumers::start_positions::Consumer,
     lag::review::{count_losses_first, note_end},
     rules::{Operation, ResourceKind},
     topics::read::{Isolation, look_up_all},
@@ -58,28 +57,20 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
         .flat_map(|topic| topic.partitions.iter().map(|partition| (&*topic.name, partition.partition_index)));
     let times = count(named.clone());
     let followed = FollowedLogs::in_zone(&context, named).await;
-    let consumer = context.consumer();
-    let watch = context.broker().env().consumer_watch();
     let mut answers = Vec::with_capacity(request.topics.len());
     let look_up = async |log: Option<&Arc<dyn Log>>, asked: &ListOffsetsPartition| {
         let index = asked.partition_index;
-        let now = context.broker().clock().monotonic();
-        // librdkafka names the leader epoch in a reset, but not in its two questions for the bounds. A reset can come between them.
-        let consumer = Consumer {
-            seeks_position: asked.current_leader_epoch >= 0 && context.is_librdkafka(),
-            ..consumer
+        let is_reset = log.is_some_and(|log| note_question(&context, log, asked));
+        let asked = &ListOffsetsPartition {
+            timestamp: if is_reset { EARLIEST } else { asked.timestamp },
+            ..asked.clone()
         };
-        let earlier = log
-            .filter(|_| {
-                asked.timestamp == LATEST && !context.asks_as_administrator(asked.current_leader_epoch)
-            })
-            .and_then(|log| watch.note_latest(consumer, log.id(), now));
         match call.version {
-            0 => respond_with_list(index, list(&context, &followed, log, asked, earlier).await),
+            0 => respond_with_list(index, list(&context, &followed, log, asked).await),
             _ => respond(
                 call,
                 index,
-                find(&context, &followed, call, log, asked, request.isolation_level, earlier).await,
+                find(&context, &followed, call, log, asked, request.isolation_level).await,
             ),
         }
     };
@@ -115,7 +106,6 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
             }
             // Some clients compare their offset with the start, and skip without a fetch.
             if let Some(log) = log.filter(|_| partition.timestamp == EARLIEST) {
-                watch.note_earliest(consumer, log.id(), context.broker().clock().monotonic());
                 count_losses_first(context.broker(), log).await;
             }
             let is_repeated = times.get(&(&*asked.name, index)).is_some_and(|times| *times > 1);
@@ -144,7 +134,29 @@ async fn answer(context: Context, call: Call, request: ListOffsetsRequest) -> Re
     frame(call.correlation_id, call.version, &response)
 }
 
-/// The offset for a timestamp; `None` if there is none. `earlier` replaces the end.
+/// Notes a question for a bound. Returns whether it is a reset that must lead to the first record.
+fn note_question(context: &Context, log: &Arc<dyn Log>, asked: &ListOffsetsPartition) -> bool {
+    let fetches = &context.broker().env().consumer_watch().fetches;
+    let now = context.broker().clock().monotonic();
+    let mut reads = context.session.reads.borrow_mut();
+    let epoch = asked.current_leader_epoch;
+    match asked.timestamp {
+        EARLIEST => {
+            fetches.note_question_for_start(log.id());
+            reads.note_question_for_start(log.id(), now);
+            false
+        }
+        LATEST => {
+            fetches.note_question_for_end(log.id());
+            // librdkafka names the leader epoch in a reset, but not in its two questions for the bounds. A reset can come between them.
+            let may_be_bound = epoch < 0 || !context.is_librdkafka();
+            !context.asks_as_administrator(epoch) && reads.note_question_for_end(&**log, may_be_bound, now)
+        }
+        _ => false,
+    }
+}
+
+/// The offset for a timestamp; `None` if there is none.
 async fn find(
     context: &Context,
     followed: &FollowedLogs,
@@ -152,7 +164,6 @@ async fn find(
     log: Option<&Arc<dyn Log>>,
     asked: &ListOffsetsPartition,
     isolation_level: i8,
-    earlier: Option<Offset>,
 ) -> Result<Option<FoundRecord>, ErrorCode> {
     let is_known = match asked.timestamp {
         EARLIEST_PENDING_UPLOAD => call.version >= 11,
@@ -179,9 +190,6 @@ async fn find(
     };
     let at = |offset| without_time(offset, epoch_at(log, current, offset));
     let copied_end = || log.tiers().and_then(|tiers| tiers.copied_end);
-    if let Some(earlier) = earlier {
-        return at(earlier.min(end).min(bounds.high_watermark).max(bounds.log_start));
-    }
     if asked.timestamp == LATEST {
         note_end(context.broker(), context.fetcher(), log.id(), end.min(bounds.high_watermark));
     }
@@ -210,7 +218,6 @@ async fn list(
     followed: &FollowedLogs,
     log: Option<&Arc<dyn Log>>,
     asked: &ListOffsetsPartition,
-    earlier: Option<Offset>,
 ) -> Result<Vec<i64>, ErrorCode> {
     if asked.timestamp < EARLIEST {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
@@ -219,9 +226,8 @@ async fn list(
     let role = followed.role(context, log, -1)?;
     let bounds = log.bounds();
     role.check(context, log)?;
-    let mut offsets =
-        vec![earlier.unwrap_or(Offset::ZERO).min(bounds.high_watermark).max(bounds.log_start).0];
-    if asked.timestamp != EARLIEST && earlier.is_none() {
+    let mut offsets = vec![bounds.log_start.0];
+    if asked.timestamp != EARLIEST {
         let segments = log.clone().segments().await.map_err(|error| errors::read(&error))?;
         let end = (bounds.high_watermark, context.broker().clock().wall());
         // A segment that was begun meanwhile lies beyond the end.

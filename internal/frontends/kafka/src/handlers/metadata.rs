@@ -69,7 +69,6 @@ async fn answer(
     let mut found_topics = Vec::new();
     if all {
         let known = context.broker().topics();
-        context.note_all_topics(&known);
         let visible = known
             .listed()
             .filter(|topic| context.allows_silently(Operation::Describe, ResourceKind::Topic, &topic.name));
@@ -183,15 +182,11 @@ async fn find(
     if !context.allows_silently(Operation::Create, ResourceKind::Cluster, CLUSTER) {
         context.check(Operation::Create, ResourceKind::Topic, name)?;
     }
-    let newest_log = broker.topics().newest_log();
     let created = broker.controller().get_or_create(name).await;
     if let Ok(topic) = &created {
         context.audit_change("created a topic by asking for it", name);
         // The client may have to wait, but is not refused.
         context.may_change_partitions(topic.partitions.len());
-        if context.session.may_see_one_leader.get() {
-            context.groups.announce_creator(context.consumer(), newest_log).await;
-        }
     }
     created.map_err(|error| {
         report_not_created(broker, name, &error);

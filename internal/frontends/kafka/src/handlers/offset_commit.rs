@@ -73,7 +73,8 @@ fn handle_known(context: &Context, call: Call, request: OffsetCommitRequest) -> 
         allowed?;
         let topic =
             find(context, &known, &topic.name, (call.version >= BY_ID_FROM).then_some(topic.topic_id))?;
-        let is_old = request.generation_id_or_member_epoch < 0 && was_member_of_deleted(context, topic);
+        let is_old = request.generation_id_or_member_epoch < 0
+            && was_member_of_deleted(context, &request.group_id, topic);
         if is_old { Err(ErrorCode::UNKNOWN_MEMBER_ID) } else { Ok(topic) }
     };
     let topics = request.topics.into_iter().map(|topic| commit.take(find(&topic), topic)).collect();
@@ -105,12 +106,12 @@ fn handle_known(context: &Context, call: Call, request: OffsetCommitRequest) -> 
 
 /// Whether the connection has joined its group before the topic was created again. aiokafka commits its old position without
 /// a membership, when it learns that the group has removed it.
-fn was_member_of_deleted(context: &Context, topic: &Topic) -> bool {
-    let joined_at = context.session.joined_at.get();
-    let watch = context.broker().env().consumer_watch();
+fn was_member_of_deleted(context: &Context, group: &str, topic: &Topic) -> bool {
+    let joined_at = context.session.joined_at(group);
+    let resets = &context.broker().env().consumer_watch().resets;
     joined_at
         .zip(topic.partition(0))
-        .is_some_and(|(joined_at, log)| watch.was_deleted_since(&**log, joined_at))
+        .is_some_and(|(joined_at, log)| resets.was_deleted_since(&**log, joined_at))
 }
 
 /// The part of a request that can be committed.

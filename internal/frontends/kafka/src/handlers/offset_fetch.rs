@@ -7,7 +7,7 @@
 //! Kafka still supports this old habit. With `require_stable`, a partition gets UNSTABLE_OFFSET_COMMIT while an
 //! open transaction has an offset for it (KIP-447).
 //!
-//! A requested partition without a commit gets the group's [position](ottla_engine::consumers::start_positions), if it has one.
+//! A partition without a commit may have an offset by [the broker's rules](ottla_engine::consumers::start_positions).
 //! A commit in the [gap](ottla_storage::gaps) of a restore is answered as the gap's end, so that Kafka's tools show no false lag.
 //!
 //! Offsets come with the metadata that clients stored with them. To keep responses in proportion to requests,
@@ -24,7 +24,7 @@ use ottla_engine::{
     rules::{Operation, ResourceKind},
 };
 use ottla_protocol::{
-    EncodeError, ErrorCode, Str, WITH_POSITIONS,
+    EncodeError, ErrorCode, Str,
     messages::offset_fetch::{
         OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
         OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
@@ -69,9 +69,7 @@ async fn answer(context: Context, call: Call, request: OffsetFetchRequest) -> Re
         let context = context.clone();
         let listed = HashSet::new();
         let require_stable = request.require_stable;
-        let with_positions = request.unknown_tagged_fields.get(WITH_POSITIONS).is_some();
-        let mut fetch =
-            Fetch { context, call, bytes: 0, space: Some(space), listed, require_stable, with_positions };
+        let mut fetch = Fetch { context, call, bytes: 0, space: Some(space), listed, require_stable };
         let response = respond(&mut fetch, request.clone()).await;
         match fetch.space {
             Some(space) => return Ok(space.attach(frame(call.correlation_id, call.version, &response)?)),
@@ -115,7 +113,6 @@ struct Fetch {
     /// Groups for which the response already lists all offsets.
     listed: HashSet<Str>,
     require_stable: bool,
-    with_positions: bool,
 }
 
 /// Why the offsets of a group cannot be returned.
@@ -215,34 +212,26 @@ impl Fetch {
             rest = behind;
         }
         keys.retain(|key| commits.binary_search_by_key(key, |it| it.0).is_err());
-        for (key, offset) in self.starts(&group.group_id, keys, commits).await? {
-            if let Some(&(topic, partition)) = places.get(&key) {
-                group.topics[topic].partitions[partition] = uncommitted(key, offset);
+        let context = &self.context;
+        if !keys.is_empty() {
+            note_start(context.broker(), &group.group_id, context.fetcher(), keys.iter().copied());
+            context
+                .groups
+                .note_ends(&group.group_id, keys, context.resets_by_topic(self.call.version))
+                .await?;
+        }
+        // Such a member would go to the end without a fetch.
+        if context.compares_commit_with_bounds() && context.session.joined_at(&group.group_id).is_some() {
+            for (key, first) in context.groups.first_records_after(commits).await {
+                if let Some(&(topic, partition)) = places.get(&key) {
+                    group.topics[topic].partitions[partition] = OffsetFetchResponsePartitions {
+                        committed_offset: first.0,
+                        ..without_offset(key.partition.0, ErrorCode::NONE)
+                    };
+                }
             }
         }
         Ok(())
-    }
-
-    /// The offsets at which the client must start in the `uncommitted` partitions, and instead of `commits` whose records are gone.
-    async fn starts(
-        &self,
-        group: &str,
-        uncommitted: Vec<OffsetKey>,
-        commits: Vec<(OffsetKey, Offset)>,
-    ) -> Result<Vec<(OffsetKey, Offset)>, GroupError> {
-        let context = &self.context;
-        let mut starts = Vec::new();
-        if !uncommitted.is_empty() {
-            note_start(context.broker(), group, context.fetcher(), uncommitted.iter().copied());
-            starts = context
-                .groups
-                .fetch_positions(group, context.consumer(), uncommitted, !commits.is_empty())
-                .await?;
-        }
-        if !commits.is_empty() && context.compares_commit_with_bounds() {
-            starts.extend(context.groups.raise_commits(group, context.consumer(), commits).await?);
-        }
-        Ok(starts)
     }
 
     /// Creates a topic of the response without committed offsets. `places` records where the offset of each
@@ -328,37 +317,9 @@ impl Fetch {
             }
             match page.next {
                 Some(next) => from = Some(next),
-                None if self.with_positions => return self.add_positions(group).await,
                 None => return Ok(()),
             }
         }
-    }
-
-    /// Adds the positions in the partitions without a commit. A topic can then appear twice.
-    async fn add_positions(&mut self, group: &mut OffsetFetchResponseGroup) -> Result<(), Failed> {
-        let mut listed = HashSet::new();
-        for topic in &group.topics {
-            let commits = topic.partitions.iter().filter(|it| it.committed_offset >= 0);
-            listed.extend(commits.map(|it| (topic.topic_id, it.partition_index)));
-        }
-        for (topic, mut positions) in self.context.groups.list_positions(&group.group_id).await? {
-            let topic_id = topic.id.0.into();
-            positions.retain(|(index, _)| !listed.contains(&(topic_id, *index)));
-            if !positions.is_empty()
-                && self.context.allows_silently(Operation::Describe, ResourceKind::Topic, &topic.name)
-            {
-                self.count(positions.len() * PARTITION_BYTES)?;
-                let partitions =
-                    positions.into_iter().map(|(index, offset)| uncommitted(topic.offset_key(index), offset));
-                group.topics.push(OffsetFetchResponseTopics {
-                    name: Str::from(&*topic.name),
-                    topic_id,
-                    partitions: partitions.collect(),
-                    ..OffsetFetchResponseTopics::default()
-                });
-            }
-        }
-        Ok(())
     }
 
     /// The partitions whose offsets the client must ask for again, sorted.
@@ -417,13 +378,6 @@ fn unfetched(asked: OffsetFetchRequestTopics) -> OffsetFetchResponseTopics {
 
 fn without_offset(partition_index: i32, error_code: ErrorCode) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions { partition_index, committed_offset: -1, error_code, ..Default::default() }
-}
-
-fn uncommitted(key: OffsetKey, offset: Offset) -> OffsetFetchResponsePartitions {
-    OffsetFetchResponsePartitions {
-        committed_offset: offset.0,
-        ..without_offset(key.partition.0, ErrorCode::NONE)
-    }
 }
 
 fn past_gap(topics: &Topics, row: OffsetRow) -> OffsetRow {

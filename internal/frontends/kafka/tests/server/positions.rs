@@ -11,6 +11,8 @@ use ottla_protocol::{
         api_versions::ApiVersionsRequest,
         create_acls::{AclCreation, CreateAclsRequest},
         create_partitions::{CreatePartitionsRequest, CreatePartitionsTopic},
+        delete_groups::DeleteGroupsRequest,
+        fetch::{FetchPartition, FetchRequest, FetchTopic},
         find_coordinator::FindCoordinatorRequest,
         join_group::JoinGroupRequest,
         leave_group::LeaveGroupRequest,
@@ -42,7 +44,6 @@ const NO_OFFSET: i64 = -1;
 
 /// A broker with the empty topic `orders`, which has one partition.
 struct Site {
-    /// Its client id is that of no member.
     admin: TestClient,
     broker: TestBroker,
     clock: Arc<ManualClock>,
@@ -56,7 +57,7 @@ impl Site {
 
     fn with(settings: &[&str]) -> Self {
         let (broker, clock) = TestBroker::with_clock(&[members::AT_ONCE, settings].concat());
-        let mut admin = broker.client().named("admin");
+        let mut admin = broker.client();
         Self { orders: create(&mut admin, "orders", 1), admin, broker, clock }
     }
 
@@ -72,9 +73,18 @@ impl Site {
         site
     }
 
-    /// A new connection of the consumer.
+    /// All connections have the same client id and address.
     fn connect(&self) -> TestClient {
-        self.broker.client().named("consumer")
+        self.broker.client()
+    }
+
+    /// Both partitions of `orders` have three records.
+    fn with_history() -> Self {
+        let mut site = Self::new();
+        site.add_partition();
+        site.write(0, 3);
+        site.write(1, 3);
+        site
     }
 
     fn wait(&self, seconds: u64) {
@@ -108,9 +118,28 @@ impl Site {
         self.orders = create(&mut self.admin, "orders", 1);
     }
 
-    /// The group's offset in a partition of `orders`, as a monitor sees it.
+    /// The group's offset in a partition of `orders`, as a monitor sees it. The list of all offsets must agree.
     fn offset(&mut self, partition: i32) -> i64 {
-        committed(&mut self.admin, GROUP, &self.orders, partition)
+        let request = OffsetFetchRequest { group_id: GROUP.into(), topics: None, ..Default::default() };
+        let topics = self.admin.call(7, &request).topics;
+        let mut listed = topics.iter().filter(|it| it.name == "orders").flat_map(|it| &it.partitions);
+        let listed = listed.find(|it| it.partition_index == partition).map(|it| it.committed_offset);
+        let offset = committed(&mut self.admin, GROUP, &self.orders, partition);
+        assert_eq!(listed.unwrap_or(NO_OFFSET), offset);
+        offset
+    }
+
+    fn groups(&mut self) -> Vec<String> {
+        let listed = self.admin.call(4, &ListGroupsRequest::default()).groups;
+        listed.iter().map(|it| it.group_id.to_string()).collect()
+    }
+
+    /// Waits until a check for expired offsets has passed the group.
+    fn sweep_after(&mut self, seconds: u64) {
+        // The check comes to this group last, and deletes it because it has waited for more than a day.
+        self.await_questions("marker");
+        self.wait(seconds.max(86_401));
+        assert!(eventually(|| !self.groups().contains(&"marker".into())));
     }
 
     /// Waits until the stored row of a group has this text.
@@ -123,19 +152,6 @@ impl Site {
         assert!(eventually(|| row().contains(text)), "the row is {}", row());
     }
 
-    #[track_caller]
-    fn await_position(&self, offset: i64) {
-        self.await_stored(GROUP, &format!(r#""positions":{{"0":{offset}}}"#));
-    }
-
-    /// Where a member with `latest` starts in partition 0 of `orders`.
-    fn start(&self, member: &mut TestClient) -> i64 {
-        match committed(member, GROUP, &self.orders, 0) {
-            NO_OFFSET => list(member, LATEST),
-            offset => offset,
-        }
-    }
-
     /// The offset that a new member of a group gets in a topic.
     fn offset_for_member(&self, group: &str, name: &str, topic: &Topic) -> i64 {
         let mut consumer = self.connect();
@@ -143,16 +159,43 @@ impl Site {
         committed(&mut consumer, group, topic, 0)
     }
 
-    /// Starts a consumer with `latest` that finds no offset, and waits until the group has its position.
+    /// A new member that has found no offset in either partition of `orders`.
     #[track_caller]
-    fn start_at_end(&mut self, end: i64) -> (TestClient, Member) {
+    fn member_without_offsets(&self) -> (TestClient, Member) {
         let mut consumer = self.connect();
         let member = join(&mut consumer, "");
-        assert_eq!(committed(&mut consumer, GROUP, &self.orders, 0), NO_OFFSET);
-        assert_eq!(list(&mut consumer, LATEST), end);
-        assert_eq!(self.fetch(&mut consumer, end), ErrorCode::NONE);
-        self.await_position(end);
+        assert_eq!([0, 1].map(|it| committed(&mut consumer, GROUP, &self.orders, it)), [NO_OFFSET; 2]);
         (consumer, member)
+    }
+
+    /// Such a member that has begun both partitions at their ends.
+    #[track_caller]
+    fn start_at_end(&self) -> (TestClient, Member) {
+        let started = self.member_without_offsets();
+        [0, 1].into_iter().for_each(|partition| self.read_from("orders", partition, LATEST));
+        started
+    }
+
+    /// A new connection asks for a bound, and fetches there.
+    #[track_caller]
+    fn read_from(&self, topic: &str, partition: i32, timestamp: i64) {
+        let mut client = self.connect();
+        let offset = list_in(&mut client, topic, partition, timestamp, -1);
+        fetch_in(&mut client, topic, partition, offset);
+    }
+
+    /// Writes a record to partition 0, and lets the member commit it.
+    #[track_caller]
+    fn commit_new_record(&mut self, consumer: &mut TestClient, member: &Member) {
+        let offset = self.write(0, 1) + 1;
+        self.commit_as(consumer, member, offset);
+    }
+
+    #[track_caller]
+    fn commit_as(&self, consumer: &mut TestClient, member: &Member, offset: i64) {
+        let commit = members::committing(9, GROUP, &self.orders, vec![members::offset(0, offset)]);
+        let answer = members::commit(consumer, 9, &members::committing_as(member, commit));
+        assert_eq!(answer, [(0, ErrorCode::NONE)]);
     }
 
     fn fetch(&self, client: &mut TestClient, offset: i64) -> ErrorCode {
@@ -184,7 +227,13 @@ impl Site {
 
 /// Joins the group as its only member, for half an hour. With the id of that member, it is a rebalance.
 fn join(client: &mut TestClient, member_id: &str) -> Member {
-    let request = JoinGroupRequest { session_timeout_ms: 1_800_000, ..members::joining(GROUP, member_id) };
+    join_for(client, member_id, &["orders"])
+}
+
+fn join_for(client: &mut TestClient, member_id: &str, topics: &[&str]) -> Member {
+    let protocols = vec![members::protocol("range", members::subscription(topics))];
+    let request =
+        JoinGroupRequest { session_timeout_ms: 1_800_000, protocols, ..members::joining(GROUP, member_id) };
     members::alone_as(client, GROUP, request)
 }
 
@@ -200,8 +249,27 @@ fn list(client: &mut TestClient, timestamp: i64) -> i64 {
 }
 
 fn list_in_epoch(client: &mut TestClient, timestamp: i64, current_leader_epoch: i32) -> i64 {
-    let partitions = vec![ListOffsetsPartition { timestamp, current_leader_epoch, ..Default::default() }];
-    let topics = vec![ListOffsetsTopic { name: "orders".into(), partitions, ..Default::default() }];
+    list_in(client, "orders", 0, timestamp, current_leader_epoch)
+}
+
+#[track_caller]
+fn fetch_in(client: &mut TestClient, topic: &str, partition: i32, fetch_offset: i64) {
+    let partitions = vec![FetchPartition { partition, fetch_offset, ..Default::default() }];
+    let topics = vec![FetchTopic { topic: topic.to_owned().into(), partitions, ..Default::default() }];
+    let answer = client.call(12, &FetchRequest { topics, ..Default::default() });
+    assert_eq!(answer.responses[0].partitions[0].error_code, ErrorCode::NONE);
+}
+
+fn list_in(
+    client: &mut TestClient,
+    topic: &str,
+    partition_index: i32,
+    timestamp: i64,
+    current_leader_epoch: i32,
+) -> i64 {
+    let partitions =
+        vec![ListOffsetsPartition { partition_index, timestamp, current_leader_epoch, ..Default::default() }];
+    let topics = vec![ListOffsetsTopic { name: topic.to_owned().into(), partitions, ..Default::default() }];
     let answer = client.call(7, &ListOffsetsRequest { replica_id: -1, topics, ..Default::default() });
     assert_eq!(answer.topics[0].partitions[0].error_code, ErrorCode::NONE);
     answer.topics[0].partitions[0].offset
@@ -256,19 +324,19 @@ fn a_topic_or_partition_that_is_younger_than_a_subscription_starts_at_its_first_
 }
 
 #[test]
-fn a_partition_that_is_younger_than_a_commit_starts_at_its_first_record_that_exists() {
+fn a_partition_that_is_younger_than_a_commit_gets_an_ordinary_offset() {
     let mut site = Site::new();
     commit_one(&mut site.admin, GROUP, &site.orders, 0, 0);
     site.add_partition();
     site.write(1, 5);
     assert_eq!(site.offset(1), 0);
-    delete_records::delete(&mut site.admin, 2, "orders", &[(1, 2)]);
-    assert_eq!(site.offset(1), 2);
+    commit_one(&mut site.admin, GROUP, &site.orders, 1, 5);
+    assert_eq!(site.offset(1), 5);
     assert_eq!(committed(&mut site.admin, "other", &site.orders, 1), NO_OFFSET);
 }
 
 #[test]
-fn a_consumer_that_waits_for_its_topic_outside_its_group_gets_the_first_record_and_is_not_listed() {
+fn a_consumer_that_waits_for_its_topic_outside_its_group_is_listed_and_gets_the_first_record() {
     for is_topic_first in [true, false] {
         let mut site = Site::new();
         let mut consumer = site.connect();
@@ -280,10 +348,11 @@ fn a_consumer_that_waits_for_its_topic_outside_its_group_gets_the_first_record_a
             ask_for_missing(&mut consumer, "later");
         }
         site.await_stored(GROUP, "later");
-        assert_eq!(site.admin.call(4, &ListGroupsRequest::default()).groups, []);
+        assert_eq!(site.groups(), [GROUP]);
 
         let later = create(&mut site.admin, "later", 1);
         produce(&mut site.admin, 9, &later, 0, &batch(&["first"]));
+        assert_eq!(committed(&mut site.admin, GROUP, &later, 0), NO_OFFSET);
         members::enter(&mut consumer, GROUP, "m", &["later"]);
         assert_eq!(committed(&mut consumer, GROUP, &later, 0), 0);
     }
@@ -303,7 +372,7 @@ fn an_awaited_topic_keeps_its_first_record_for_a_group_that_returns_days_after_i
     let later = create(&mut site.admin, "later", 1);
     produce(&mut site.admin, 9, &later, 0, &batch(&["first"]));
     site.wait(2 * 86_400);
-    join(&mut consumer, "");
+    join_for(&mut consumer, "", &["orders", "later"]);
     assert_eq!(committed(&mut consumer, GROUP, &later, 0), 0);
 }
 
@@ -319,6 +388,53 @@ fn a_connection_that_asks_for_several_groups_waits_for_no_topic() {
         site.await_questions(group);
         assert_eq!(site.offset_for_member(group, "later", &later), NO_OFFSET, "{group}");
     }
+}
+
+#[test]
+fn an_admin_client_that_asks_for_a_group_and_a_missing_topic_waits_for_nothing() {
+    for case in ["creates the topic", "has deleted the group", "is Java's", "lists all topics"] {
+        let mut site = Site::new();
+        let mut tool = site.connect();
+        greet_as(&mut tool, if case == "is Java's" { "apache-kafka-java" } else { "librdkafka" });
+        ask_for_coordinator(&mut tool, GROUP);
+        if case == "has deleted the group" {
+            tool.call(2, &DeleteGroupsRequest { groups_names: vec![GROUP.into()], ..Default::default() });
+        }
+        match case {
+            "lists all topics" => _ = tool.call(9, &MetadataRequest { topics: None, ..Default::default() }),
+            _ => ask_for_missing(&mut tool, "later"),
+        }
+        let later = create(if case == "creates the topic" { &mut tool } else { &mut site.admin }, "later", 1);
+        site.await_questions(GROUP);
+        assert_eq!(site.offset_for_member(GROUP, "later", &later), NO_OFFSET, "{case}");
+    }
+}
+
+#[test]
+fn an_admin_client_takes_back_only_its_own_question() {
+    let site = Site::new();
+    let [mut tool, _consumer] = [(); 2].map(|()| {
+        let mut client = site.connect();
+        ask_for_coordinator(&mut client, GROUP);
+        ask_for_missing(&mut client, "later");
+        client
+    });
+    let later = create(&mut tool, "later", 1);
+    site.await_questions(GROUP);
+    assert_eq!(site.offset_for_member(GROUP, "later", &later), 0);
+}
+
+#[test]
+fn a_test_that_deletes_all_topics_and_all_listed_groups_leaves_no_offset() {
+    let mut site = Site::new();
+    commit_one(&mut site.admin, GROUP, &site.orders, 0, 0);
+    assert_eq!(ordered_topics::delete(&mut site.admin, &["orders"]), [ErrorCode::NONE]);
+    let groups_names = site.groups().into_iter().map(Into::into).collect();
+    let answer = site.admin.call(2, &DeleteGroupsRequest { groups_names, ..Default::default() });
+    assert_eq!(answer.results[0].error_code, ErrorCode::NONE);
+    site.orders = create(&mut site.admin, "orders", 1);
+    assert_eq!(site.offset(0), NO_OFFSET);
+    assert_eq!(site.groups(), [""; 0]);
 }
 
 #[test]
@@ -355,24 +471,123 @@ fn a_connection_that_may_not_read_the_group_or_the_topic_waits_for_nothing() {
 }
 
 #[test]
-fn a_restart_begins_a_quiet_partition_where_the_first_member_began() {
+fn the_first_commit_gives_a_quiet_partition_the_end_at_which_the_member_began() {
+    let mut site = Site::with_history();
+    let (mut consumer, member) = site.start_at_end();
+    site.write(1, 4);
+    assert_eq!(site.offset(1), NO_OFFSET);
+    site.commit_new_record(&mut consumer, &member);
+    assert_eq!([site.offset(1), list_in(&mut consumer, "orders", 1, LATEST, -1)], [3, 7]);
+}
+
+#[test]
+fn a_quiet_partition_gets_its_offset_at_a_later_commit_if_its_first_fetch_comes_late() {
+    let mut site = Site::with_history();
+    let (mut consumer, member) = site.member_without_offsets();
+    site.read_from("orders", 0, LATEST);
+    site.commit_new_record(&mut consumer, &member);
+    assert_eq!(site.offset(1), NO_OFFSET);
+    site.read_from("orders", 1, LATEST);
+    site.commit_new_record(&mut consumer, &member);
+    assert_eq!(site.offset(1), 3);
+}
+
+#[test]
+fn a_quiet_partition_of_another_topic_gets_its_offset_unless_the_client_resets_by_topic() {
+    for (version, expected) in [(7, 1), (4, NO_OFFSET)] {
+        let mut site = Site::with_history();
+        let other = create(&mut site.admin, "other", 1);
+        produce(&mut site.admin, 9, &other, 0, &batch(&["history"]));
+        let mut consumer = site.connect();
+        let member = join_for(&mut consumer, "", &["orders", "other"]);
+        let topic = |name: &'static str| OffsetFetchRequestTopic {
+            name: name.into(),
+            partition_indexes: vec![0],
+            ..Default::default()
+        };
+        let topics = Some(vec![topic("orders"), topic("other")]);
+        consumer.call(version, &OffsetFetchRequest { group_id: GROUP.into(), topics, ..Default::default() });
+        ["orders", "other"].into_iter().for_each(|topic| site.read_from(topic, 0, LATEST));
+        site.commit_new_record(&mut consumer, &member);
+        assert_eq!(committed(&mut site.admin, GROUP, &other, 0), expected);
+    }
+}
+
+#[test]
+fn an_empty_partition_gets_its_first_record_with_any_commit_of_a_member() {
     let mut site = Site::new();
     site.add_partition();
-    site.write(0, 3);
-    let (mut consumer, member) = site.start_at_end(3);
-    let commit = members::committing(9, GROUP, &site.orders, vec![members::offset(1, 0)]);
-    assert_eq!(
-        members::commit(&mut consumer, 9, &members::committing_as(&member, commit)),
-        [(1, ErrorCode::NONE)]
-    );
+    let (mut consumer, member) = site.member_without_offsets();
+    site.write(1, 4);
+    site.commit_new_record(&mut consumer, &member);
+    assert_eq!(site.offset(1), 0);
+}
+
+#[test]
+fn a_member_with_earliest_keeps_its_backlog_beside_a_consumer_that_tails() {
+    for case in [
+        "reads both",
+        "pauses one",
+        "seeks in one",
+        "seeks in one and pauses the other",
+        "loses the older records",
+    ] {
+        let mut site = Site::with_history();
+        let (mut consumer, member) = site.member_without_offsets();
+        match case {
+            "seeks in one" | "seeks in one and pauses the other" => site.read_from("orders", 0, LATEST),
+            "loses the older records" => _ = delete_records::delete(&mut site.admin, 2, "orders", &[(0, 3)]),
+            _ => site.read_from("orders", 0, EARLIEST),
+        }
+        if matches!(case, "reads both" | "seeks in one") {
+            site.read_from("orders", 1, EARLIEST);
+        } else {
+            list_in(&mut consumer, "orders", 1, EARLIEST, -1);
+        }
+        if case != "seeks in one and pauses the other" {
+            site.read_from("orders", 1, LATEST);
+        }
+        fetch_in(&mut site.connect(), "orders", 1, 3);
+        site.commit_new_record(&mut consumer, &member);
+        assert_eq!(site.offset(1), NO_OFFSET, "{case}");
+    }
+}
+
+#[test]
+fn a_later_question_of_a_member_that_has_fetched_its_backlog_notes_no_end() {
+    for restarts in [false, true] {
+        let dir = scratch_dir();
+        let mut site = Site::with_history();
+        site.broker = TestBroker::in_directory(dir.path(), members::AT_ONCE);
+        site.admin = site.connect();
+        site.orders = create(&mut site.admin, "orders", 2);
+        [0, 1].into_iter().for_each(|partition| _ = site.write(partition, 3));
+        let (mut consumer, member) = site.member_without_offsets();
+        [0, 1].into_iter().for_each(|partition| site.read_from("orders", partition, EARLIEST));
+        if restarts {
+            site.broker = TestBroker::start(&[]);
+            site.broker = TestBroker::in_directory_with(dir.path(), &Setup { seed: 2, ..Default::default() });
+            site.admin = site.connect();
+            consumer = site.connect();
+        }
+        // The application measures its own lag, and its library has fetched everything.
+        for partition in [0, 1] {
+            committed(&mut consumer, GROUP, &site.orders, partition);
+            site.read_from("orders", partition, LATEST);
+        }
+        site.commit_new_record(&mut consumer, &member);
+        assert_eq!(site.offset(1), NO_OFFSET, "{restarts}");
+    }
+}
+
+#[test]
+fn a_commit_from_outside_the_group_proves_nothing() {
+    let mut site = Site::with_history();
+    let (mut consumer, member) = site.start_at_end();
     leave(&mut consumer, &member);
-    site.write(0, 4);
-    site.wait(3600);
-    let mut successor = site.connect();
-    join(&mut successor, "");
-    assert_eq!([site.start(&mut successor), list(&mut site.admin, LATEST)], [3, 7]);
-    assert_eq!(site.fetch(&mut successor, 3), ErrorCode::NONE);
-    assert_eq!(list(&mut successor, LATEST), 7);
+    site.write(0, 1);
+    commit_one(&mut site.admin, GROUP, &site.orders, 0, 4);
+    assert_eq!(site.offset(1), NO_OFFSET);
 }
 
 #[test]
@@ -387,31 +602,21 @@ fn a_reset_after_lost_records_leads_to_the_first_record_for_five_minutes() {
 }
 
 #[test]
-fn only_the_other_connections_of_a_client_like_kafkajs_share_its_reset_for_ten_seconds() {
+fn no_other_connection_shares_a_reset() {
     let site = Site::with_lost_records();
-    let _other_library = site.out_of_range_at(2);
-    assert_eq!(list(&mut site.connect(), LATEST), 10);
-    let _consumer = site.out_of_range_in(KAFKAJS_FETCH, 2);
-    site.wait(9);
-    assert_eq!(list(&mut site.connect(), LATEST), 5);
-    site.wait(1);
+    let _consumers = [12, KAFKAJS_FETCH].map(|version| site.out_of_range_in(version, 2));
     assert_eq!(list(&mut site.connect(), LATEST), 10);
 }
 
 #[test]
-fn a_member_that_gives_up_its_commit_to_reset_leaves_its_successor_the_first_record() {
+fn a_member_that_gives_up_its_commit_gets_the_first_record_only_after_lost_records() {
     let mut site = Site::with_lost_records();
     let mut consumer = site.connect();
     let member = join(&mut consumer, "");
-    let mut fetcher = site.out_of_range_in(KAFKAJS_FETCH, 2);
-    let commit = members::committing(9, GROUP, &site.orders, vec![members::offset(0, NO_OFFSET)]);
-    members::commit(&mut consumer, 9, &members::committing_as(&member, commit));
-    assert_eq!(committed(&mut consumer, GROUP, &site.orders, 0), NO_OFFSET);
-    assert_eq!(list(&mut consumer, LATEST), 5);
-    assert_eq!(site.fetch(&mut fetcher, 5), ErrorCode::NONE);
-    site.await_position(0);
-    leave(&mut consumer, &member);
-    assert_eq!(site.offset(0), 5);
+    for expected in [5, NO_OFFSET] {
+        site.commit_as(&mut consumer, &member, NO_OFFSET);
+        assert_eq!(site.offset(0), expected);
+    }
 }
 
 #[test]
@@ -426,7 +631,7 @@ fn a_reset_from_a_position_of_a_deleted_topic_leads_to_the_first_record() {
 
 #[test]
 fn a_connection_cannot_continue_at_its_old_position_in_a_longer_new_topic() {
-    for case in ["continues", "asks for the end", "seeks back", "is new"] {
+    for case in ["continues", "asks for the end", "seeks back", "is sarama", "has a commit there", "is new"] {
         let mut site = Site::new();
         let mut consumer = site.connect();
         site.write(0, 10);
@@ -441,6 +646,8 @@ fn a_connection_cannot_continue_at_its_old_position_in_a_longer_new_topic() {
             }
             "asks for the end" => assert_eq!(list(&mut consumer, LATEST), 20),
             "seeks back" => assert_eq!(site.fetch(&mut consumer, 5), ErrorCode::NONE),
+            "is sarama" => greet_as(&mut consumer, "sarama"),
+            "has a commit there" => commit_one(&mut site.admin, GROUP, &site.orders, 0, 20),
             _ => consumer = site.connect(),
         }
         assert_eq!(site.fetch(&mut consumer, 20), ErrorCode::NONE, "{case}");
@@ -465,17 +672,48 @@ fn a_removed_member_cannot_commit_its_old_position_as_an_outsider() {
 }
 
 #[test]
-fn a_topic_that_librdkafka_awaits_with_a_pattern_starts_at_its_first_record() {
+fn each_connection_that_has_read_a_deleted_topic_starts_the_next_at_its_first_record() {
     let mut site = Site::new();
+    site.write(0, 10);
+    let mut consumers = [(); 4].map(|()| site.connect());
+    consumers.iter_mut().for_each(|it| assert_eq!(site.fetch(it, 10), ErrorCode::NONE));
+    site.recreate();
+    site.write(0, 100);
+    site.wait(3600);
+    for consumer in &mut consumers {
+        assert_eq!((site.fetch(consumer, 10), list(consumer, LATEST)), (ErrorCode::OFFSET_OUT_OF_RANGE, 0));
+    }
+}
+
+#[test]
+fn a_seek_beyond_the_end_of_a_new_topic_resets_to_the_end_once_the_connection_has_read_there() {
+    let mut site = Site::new();
+    site.write(0, 10);
+    site.recreate();
+    site.write(0, 4);
+    let mut consumer = site.connect();
+    assert_eq!(
+        [4, 8].map(|it| site.fetch(&mut consumer, it)),
+        [ErrorCode::NONE, ErrorCode::OFFSET_OUT_OF_RANGE]
+    );
+    assert_eq!(list(&mut consumer, LATEST), 4);
+}
+
+#[test]
+fn librdkafka_may_repeat_its_question_for_five_seconds_in_a_new_topic() {
+    let mut site = Site::new();
+    site.write(0, 10);
+    site.recreate();
+    site.write(0, 4);
     let mut consumer = site.connect();
     greet_as(&mut consumer, "librdkafka");
-    ask_for_coordinator(&mut consumer, GROUP);
-    consumer.call(9, &MetadataRequest { topics: None, ..Default::default() });
-    site.await_questions(GROUP);
-    let events = create(&mut site.admin, "events", 1);
-    members::enter(&mut consumer, GROUP, "m", &["events", "orders"]);
-    let offsets = [&events, &site.orders].map(|topic| committed(&mut consumer, GROUP, topic, 0));
-    assert_eq!(offsets, [0, NO_OFFSET]);
+    assert_eq!(
+        [10, 0].map(|it| site.fetch(&mut consumer, it)),
+        [ErrorCode::OFFSET_OUT_OF_RANGE, ErrorCode::NONE]
+    );
+    assert_eq!(list(&mut consumer, LATEST), 0);
+    site.wait(5);
+    assert_eq!(list(&mut consumer, LATEST), 4);
 }
 
 #[test]
@@ -499,22 +737,26 @@ fn a_reset_of_librdkafka_between_its_questions_for_the_bounds_leads_to_the_first
 #[test]
 fn a_successful_fetch_ends_a_reset() {
     let site = Site::with_lost_records();
-    let mut consumer = site.out_of_range_at(2);
-    assert_eq!(site.fetch(&mut consumer, 5), ErrorCode::NONE);
+    let mut consumer = site.connect();
+    greet_as(&mut consumer, "librdkafka");
+    assert_eq!(
+        [2, 5].map(|it| site.fetch(&mut consumer, it)),
+        [ErrorCode::OFFSET_OUT_OF_RANGE, ErrorCode::NONE]
+    );
     assert_eq!([list(&mut consumer, LATEST), list(&mut site.connect(), LATEST)], [10, 10]);
 }
 
 #[test]
 fn only_a_member_that_uses_sarama_gets_its_commit_raised_to_the_first_record() {
     let site = Site::with_lost_records();
-    let offset = |client_id, software: &str| {
-        let mut client = site.broker.client().named(client_id);
-        greet_as(&mut client, software);
-        committed(&mut client, GROUP, &site.orders, 0)
+    let mut member = site.connect();
+    join(&mut member, "");
+    let offset = |client: &mut TestClient, software| {
+        greet_as(client, software);
+        committed(client, GROUP, &site.orders, 0)
     };
-    join(&mut site.connect(), "");
-    assert_eq!(offset("consumer", "sarama"), 5);
-    assert_eq!([offset("monitor", "sarama"), offset("consumer", "librdkafka")], [2, 2]);
+    assert_eq!(offset(&mut member, "sarama"), 5);
+    assert_eq!([offset(&mut site.connect(), "sarama"), offset(&mut member, "librdkafka")], [2, 2]);
 }
 
 #[test]
@@ -572,45 +814,31 @@ fn a_topic_can_be_deleted_on_a_full_disk_and_its_group_starts_the_next_at_its_fi
 }
 
 #[test]
-fn a_consumer_that_never_commits_tails_from_the_end_after_each_start() {
-    let mut site = Site::new();
-    for end in [3, 6, 9] {
+fn a_consumer_that_never_commits_tails_an_older_topic_after_each_start_and_each_rebalance() {
+    let mut site = Site::with_history();
+    for _ in 0..2 {
+        let (mut consumer, member) = site.start_at_end();
         site.write(0, 3);
-        let (mut consumer, member) = site.start_at_end(end);
+        let member = join(&mut consumer, &member.id);
+        assert_eq!(committed(&mut consumer, GROUP, &site.orders, 0), NO_OFFSET);
         leave(&mut consumer, &member);
     }
 }
 
 #[test]
-fn a_consumer_that_never_commits_repeats_at_most_a_minute_at_a_rebalance() {
+fn a_group_that_never_commits_keeps_the_offset_of_a_younger_topic_until_a_week_after_its_first_record() {
     let mut site = Site::new();
-    site.write(0, 3);
-    let (mut consumer, member) = site.start_at_end(3);
-    // The minute begins with the first record.
-    site.wait(600);
-    site.write(0, 4);
-    for (seconds, expected) in [(59, 3), (2, 7)] {
-        site.wait(seconds);
-        join(&mut consumer, &member.id);
-        assert_eq!(site.start(&mut consumer), expected);
-    }
-}
-
-#[test]
-fn a_member_with_earliest_skips_nothing_even_if_another_reader_has_its_client_id() {
-    let mut site = Site::new();
-    site.write(0, 3);
     let mut consumer = site.connect();
     let member = join(&mut consumer, "");
-    assert_eq!(committed(&mut consumer, GROUP, &site.orders, 0), NO_OFFSET);
-    let mut other_reader = site.connect();
-    assert_eq!(list(&mut other_reader, LATEST), 3);
-    assert_eq!(site.fetch(&mut other_reader, 3), ErrorCode::NONE);
-    site.await_position(3);
-
-    join(&mut consumer, &member.id);
-    assert_eq!(committed(&mut consumer, GROUP, &site.orders, 0), NO_OFFSET);
-    assert_eq!(list(&mut consumer, EARLIEST), 0);
+    site.recreate();
+    assert_eq!(site.offset(0), 0);
+    assert!(eventually(|| consumer.call(4, &members::heartbeat_of(&member)).error_code != ErrorCode::NONE));
+    site.sweep_after(30 * 86_400);
+    site.write(0, 3);
+    for (seconds, expected) in [(86_400, 0), (6 * 86_400, 0), (86_400, NO_OFFSET)] {
+        site.sweep_after(seconds);
+        assert_eq!(site.offset(0), expected);
+    }
 }
 
 #[test]
@@ -655,12 +883,12 @@ fn a_seek_beyond_the_end_resets_to_the_end() {
 }
 
 #[test]
-fn the_offsets_of_a_transaction_win_over_a_position() {
-    for (commits, expected) in [(true, 5), (false, 3)] {
+fn the_offsets_of_a_transaction_win_over_those_of_the_broker() {
+    for (commits, expected) in [(true, 5), (false, 0)] {
         let mut site = Site::new();
-        site.write(0, 3);
-        let _first_start = site.start_at_end(3);
-        site.write(0, 4);
+        commit_one(&mut site.admin, GROUP, &site.orders, 0, 0);
+        site.recreate();
+        site.write(0, 7);
         let mut consumer = site.connect();
         let producer = Producer::start(&mut site.admin, "tx");
         assert_eq!(site.admin.call(3, &producer.adding_offsets(GROUP)).error_code, ErrorCode::NONE);
@@ -685,7 +913,7 @@ fn the_offsets_of_a_transaction_win_over_a_position() {
         assert_eq!(stable_offset(), (ErrorCode::UNSTABLE_OFFSET_COMMIT, NO_OFFSET));
         producer.end(&mut site.admin, 3, commits).unwrap();
         assert!(eventually(|| stable_offset().0 == ErrorCode::NONE));
-        assert_eq!(site.start(&mut consumer), expected);
+        assert_eq!(site.offset(0), expected);
     }
 }
 

@@ -99,8 +99,8 @@ impl Source {
                 terminal::note("The group commits nothing, because enable.auto.commit is false.");
             }
             if flags.from == Some(Position::End) {
-                // A position wins over the end, as in any other member of the group.
-                let starts = kafka.admin().list_group_starts([&group]).await?.remove(0).1?;
+                // An offset wins over the end, as in any other member of the group.
+                let starts = kafka.admin().list_group_offsets([&group]).await?.remove(0).1?;
                 for (partition, range) in &mut ranges {
                     range.start =
                         starts.get(partition).map_or(range.from, |it| range.from.min(*it).max(range.first));

@@ -70,7 +70,7 @@ pub async fn offsets(admin: &Admin, groups: &[(&str, bool)]) -> Result<Vec<Resul
     let ids =
         |wanted| groups.iter().filter(move |(_, is_share)| *is_share == wanted).map(|(id, _)| *id).collect();
     let (committed, starts) = tokio::join!(
-        portions::ask(ids(false), |ids| admin.list_group_starts(ids)),
+        portions::ask(ids(false), |ids| admin.list_group_offsets(ids)),
         portions::ask(ids(true), |ids| admin.list_share_group_offsets(ids))
     );
     let of_commit =

@@ -65,7 +65,7 @@ impl Brokers {
         thread::park_timeout(2 * RETENTION_INTERVAL);
     }
 
-    /// Waits until the brokers have stored where members began, and know all topics.
+    /// Waits until the brokers know all topics.
     pub fn await_news(&self) {
         thread::park_timeout(NEWS_TIME);
     }

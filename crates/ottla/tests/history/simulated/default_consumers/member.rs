@@ -32,7 +32,6 @@ pub enum Library {
 
 /// The state that all members of a group share.
 pub struct Group {
-    /// It is the client id, too.
     pub id: &'static str,
     library: Library,
     protocol: Protocol,
@@ -84,7 +83,7 @@ impl Member {
         };
         Self {
             seed,
-            connections: Connections::new(group.id, software),
+            connections: Connections::new("default", software),
             membership: Membership::new(group.id, group.protocol, seed),
             topics: None,
             positions: BTreeMap::new(),
@@ -100,6 +99,13 @@ impl Member {
         self.topics
             .as_ref()
             .is_some_and(|all| all.iter().flat_map(Topic::partitions).all(|it| has_fetched(it.0)))
+    }
+
+    /// Whether it has fetched from all its partitions, and has committed their records.
+    pub fn is_idle(&self) -> bool {
+        let is_at_end =
+            |it: &Position| matches!(it, Position::At { has_fetched: true, is_uncommitted: false, .. });
+        self.positions.values().all(is_at_end)
     }
 
     /// Does everything that is due. A start or a reset ends within the poll, and a failed request is repeated in a later one.

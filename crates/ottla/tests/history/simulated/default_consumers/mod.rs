@@ -1,12 +1,11 @@
 //! Consumers with `auto.offset.reset=latest` meet changes of topics, lost records, restarts, long stops and killed brokers. Each
-//! group must get every record that still exists and is younger than the group, and no older one.
+//! group must get every record that still exists and is younger than the group, and no older one. All have the same client id.
 //!
 //! The steps avoid the cases in which the broker promises nothing:
 //!
 //! | case | how the steps avoid it |
 //! |---|---|
-//! | a restart before the group's first commit | Until then, no member stops and no day passes. |
-//! | groups with one client id | Each group has its own. |
+//! | a quiet partition without a proof of the group's start | A new group commits a record in each topic while the others are idle. |
 //! | a broker that dies during a start or a reset | Brokers die between the polls of members. |
 //! | a topic that is missing for more than a day | Days pass only while all topics exist. |
 
@@ -62,6 +61,8 @@ const MEMBERS_MAX: usize = 2;
 const TICK_MS_MAX: usize = 3000;
 /// This many ticks outlast the sessions of killed members several times.
 const TICKS_MAX: usize = 200;
+/// Killed members are replaced within this time.
+const REBALANCE_TIME: Duration = Duration::from_secs(90);
 const DAY: Duration = Duration::from_secs(86_400);
 
 #[derive(Clone, Copy, Debug)]
@@ -213,19 +214,45 @@ impl Run<'_> {
         self.write(topic);
     }
 
-    /// A group begins when its first member has fetched from all partitions.
     fn start_member(&mut self, index: usize) {
-        let Application { group, members, first_record } = &mut self.applications[index];
+        if self.applications[index].first_record.is_none() {
+            return self.begin_group(index);
+        }
+        let Application { group, members, .. } = &mut self.applications[index];
         if members.len() < MEMBERS_MAX {
             members.push(Member::new(group, self.dice.seed()));
         }
-        if first_record.is_none() {
-            // A coordinator takes a topic that it does not know yet for a younger one.
-            self.brokers.await_news();
-            *first_record = Some(self.admin.next_record());
-            let has_begun = self.tick_until(|all| all[index].members[0].reads_everything());
-            assert!(has_begun, "group {} does not begin", GROUPS[index].0);
+    }
+
+    /// A group begins when its first member has fetched from all partitions. It then commits in the first partition of each topic.
+    fn begin_group(&mut self, index: usize) {
+        self.brokers.start_missing(self.dice);
+        self.write_to_first_partitions(index);
+        self.await_idle();
+        // A coordinator takes a topic that it does not know yet for a younger one.
+        self.brokers.await_news();
+        let Application { group, members, first_record } = &mut self.applications[index];
+        members.push(Member::new(group, self.dice.seed()));
+        *first_record = Some(self.admin.next_record());
+        let has_begun = self.tick_until(|all| all[index].members[0].reads_everything());
+        assert!(has_begun, "group {} does not begin", GROUPS[index].0);
+        self.write_to_first_partitions(index);
+        self.await_idle();
+    }
+
+    fn write_to_first_partitions(&mut self, index: usize) {
+        for topic in &self.applications[index].group.topics {
+            self.admin.write(&self.brokers, topic, |partition| usize::from(partition == 0));
         }
+    }
+
+    /// Waits until the sessions of killed members have ended, and the others have read everything.
+    fn await_idle(&mut self) {
+        let until = self.brokers.clock.monotonic() + REBALANCE_TIME;
+        while self.brokers.clock.monotonic() < until {
+            self.tick();
+        }
+        assert!(self.tick_until(|all| all.iter().flat_map(|it| &it.members).all(Member::is_idle)));
     }
 
     /// The sessions of all members end, and retention deletes the old records of some topics.

@@ -1,7 +1,7 @@
-//! Rules 1 and 2: the topics that a group reads, and its positions in their partitions. The group's row stores them.
+//! Rule 1: the topics that a group reads, and how many of their partitions it knows. The group's row stores them.
 //!
-//! An interest belongs to a topic's name, and records which partitions existed at its beginning. So a change of the topic needs to
-//! store nothing for its groups, and no crash can separate the two.
+//! An interest belongs to a topic's name. So a change of the topic needs to store nothing for its groups, and no crash can separate
+//! the two. Each partition that the interest does not know yet is younger, and gets the offset 0.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -11,20 +11,19 @@ use std::{
 
 use ottla_health::consumers::DAY_MS;
 use ottla_records::{LogId, Offset, TopicId};
-use ottla_storage::OffsetRow;
+use ottla_storage::{OffsetKey, OffsetRow};
 use serde::{Deserialize, Serialize};
 
+use super::notices::Asker;
 use crate::{Topic, Topics};
 
-/// About how much memory a position takes, and an interest without its name.
-pub(crate) const POSITION_BYTES: usize = 32;
+/// About how much memory an interest takes without its name, and a given offset.
 pub(crate) const INTEREST_BYTES: usize = 160;
+const GIVEN_BYTES: usize = 40;
 /// How long an idle interest lasts.
 const IDLE_MS_MAX: i64 = DAY_MS;
 /// A consumer that keeps asking for a missing topic renews the stored interest only this often.
 const RENEWAL_MS: i64 = 3_600_000;
-/// Marks a younger partition whose position a client has ended.
-const ENDED: i64 = -1;
 /// The most idle interests of a group.
 const IDLE_MAX: usize = 10_000;
 
@@ -33,7 +32,7 @@ const IDLE_MAX: usize = 10_000;
 #[serde(default)]
 pub(crate) struct Interests {
     topics: BTreeMap<Arc<str>, Interest>,
-    /// Without a commit, the group loses its positions when its members have gone.
+    /// Whether a client has committed for the group.
     has_committed: bool,
     /// When the group first had members or a commit. `None` if that is unknown.
     began_at: Option<i64>,
@@ -49,39 +48,27 @@ pub(crate) struct Interests {
 struct Interest {
     /// The last topic of this name that the group has seen.
     id: Option<[u8; 16]>,
-    /// How many partitions of that topic are older than the interest.
-    older_partitions: usize,
-    /// How many it had when a member last got the first record of a younger one.
-    begun_partitions: usize,
-    /// All groups together can have millions.
+    /// How many partitions of that topic are older than the interest, or have got their offset.
+    #[serde(alias = "older_partitions")]
+    known_partitions: usize,
+    /// Set until a member subscribes to a topic that a connection has only asked for. The group gets no offsets there before.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_unconfirmed: bool,
+    /// Until the group commits: the partitions that have got the offset 0, and since when each has records.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    positions: BTreeMap<i32, i64>,
-    /// When a member last got a position here.
-    assigned_at: i64,
-    /// Since when neither a member nor a commit needs the interest.
+    given: BTreeMap<i32, Option<i64>>,
+    /// Since when neither a member nor an offset needs the interest.
     #[serde(skip_serializing_if = "Option::is_none")]
     idle_since: Option<i64>,
-    /// An epoch of the group, and the connections that have been told in it to find their own start, by partition.
+    /// Set while only this connection has asked for the topic.
     #[serde(skip)]
-    told: (i32, BTreeMap<i32, u64>),
-}
-
-/// A member in one epoch of its group.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Assignee {
-    pub(crate) connection: u64,
-    pub(crate) epoch: i32,
-}
-
-/// Where a group starts in a partition without a commit.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Start {
-    /// The partition is younger than the interest, and no member has had it yet.
-    FirstRecord,
-    /// With the time at which a member last got a position in the topic.
-    Position { offset: Offset, assigned_at: i64 },
-    /// The next member decides.
-    Open,
+    asker: Option<Asker>,
+    /// Only in rows of release 0.7: the positions that have yet to become offsets, or -1 if a client has ended one.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    positions: BTreeMap<i32, i64>,
+    /// Only in those rows: how many partitions a member has begun.
+    #[serde(skip_serializing)]
+    begun_partitions: usize,
 }
 
 impl Interests {
@@ -91,6 +78,11 @@ impl Interests {
 
     pub(crate) fn has_committed(&self) -> bool {
         self.has_committed
+    }
+
+    /// Whether the group has offsets, but only from rule 1. Its consumers may never commit.
+    pub(crate) fn has_only_given_offsets(&self) -> bool {
+        self.topics.values().any(|it| !it.given.is_empty())
     }
 
     pub(crate) fn empty_since(&self) -> Option<i64> {
@@ -107,90 +99,12 @@ impl Interests {
     }
 
     pub(crate) fn held_bytes(&self) -> usize {
-        self.topics
-            .iter()
-            .map(|(name, it)| {
-                INTEREST_BYTES + name.len() + (it.positions.len() + it.told.1.len()) * POSITION_BYTES
-            })
-            .sum()
+        self.topics.iter().map(|(name, it)| INTEREST_BYTES + name.len() + it.given.len() * GIVEN_BYTES).sum()
     }
 
     /// Whether they must be stored. The next call returns `false` unless they change again.
     pub(crate) fn take_change(&mut self) -> bool {
         mem::take(&mut self.is_changed)
-    }
-
-    /// `None` if the group has no interest in the topic, or if this member [has been told](Self::note_told) to find its own start.
-    pub(crate) fn start(&self, topic: &Topic, partition: i32, member: Option<Assignee>) -> Option<Start> {
-        let interest = self.topics.get(&topic.name)?;
-        if interest.id != Some(topic.id.0) {
-            return Some(Start::FirstRecord);
-        }
-        let (epoch, told) = &interest.told;
-        if member.is_some_and(|it| it.epoch == *epoch && told.get(&partition) == Some(&it.connection)) {
-            return None;
-        }
-        let at = |offset| Start::Position { offset: Offset(offset), assigned_at: interest.assigned_at };
-        Some(match interest.positions.get(&partition) {
-            Some(&offset) if offset != ENDED => at(offset),
-            None if interest.is_younger(partition) && (partition as usize) < interest.begun_partitions => {
-                at(0)
-            }
-            None if interest.is_younger(partition) => Start::FirstRecord,
-            _ => Start::Open,
-        })
-    }
-
-    /// Notes that a member has got no offset. A second question in the same epoch is no start, and gets none either.
-    pub(crate) fn note_told(&mut self, topic: &Topic, partition: i32, member: Assignee) {
-        if let Some(Interest { told: (epoch, told), .. }) = interest_in(&mut self.topics, topic) {
-            if mem::replace(epoch, member.epoch) != member.epoch {
-                told.clear();
-            }
-            told.insert(partition, member.connection);
-        }
-    }
-
-    /// Notes that a member has got the first record of a younger partition.
-    pub(crate) fn begin(&mut self, topic: &Topic, now: i64) {
-        if let Some(interest) = interest_in(&mut self.topics, topic) {
-            interest.begun_partitions = topic.partitions.len();
-            interest.assigned_at = now;
-            self.is_changed = true;
-        }
-    }
-
-    /// The partitions of a topic in which the group has a position, with its offset.
-    pub(crate) fn positions_in<'a>(&'a self, topic: &'a Topic) -> impl Iterator<Item = (i32, Offset)> + 'a {
-        (0..topic.partitions.len() as i32).filter_map(|partition| {
-            match self.start(topic, partition, None)? {
-                Start::FirstRecord => Some((partition, Offset::ZERO)),
-                Start::Position { offset, .. } => Some((partition, offset)),
-                Start::Open => None,
-            }
-        })
-    }
-
-    /// Gives the group a position, unless it has one.
-    pub(crate) fn set(&mut self, topic: &Topic, partition: i32, offset: Offset, now: i64) {
-        if self.start(topic, partition, None) == Some(Start::Open)
-            && let Some(interest) = interest_in(&mut self.topics, topic)
-        {
-            interest.positions.insert(partition, offset.0);
-            interest.assigned_at = now;
-            self.is_changed = true;
-        }
-    }
-
-    /// Lets the next member decide where the group starts in a partition.
-    pub(crate) fn end(&mut self, topic: &Topic, partition: i32) {
-        if let Some(interest) = interest_in(&mut self.topics, topic) {
-            interest.told.1.remove(&partition);
-            self.is_changed |= match interest.is_younger(partition) {
-                true => interest.positions.insert(partition, ENDED) != Some(ENDED),
-                false => interest.positions.remove(&partition).is_some(),
-            };
-        }
     }
 
     /// Ends the interest in a topic.
@@ -202,70 +116,156 @@ impl Interests {
         *self = Self { is_changed: self.is_changed || !self.is_empty(), ..Self::default() };
     }
 
-    /// Whether a commit of these offsets changes nothing here.
+    /// Whether a commit of these offsets changes nothing here, and no offset of rule 1 can overtake it.
     pub(crate) fn knows(&self, offsets: &[OffsetRow]) -> bool {
-        let is_known = |row: &OffsetRow| {
-            self.topics.get(&row.topic_name).is_some_and(|it| it.id == Some(row.key.topic.0))
+        let is_known = |rows: &[OffsetRow]| {
+            self.topics.get(&rows[0].topic_name).is_some_and(|it| {
+                it.id == Some(rows[0].key.topic.0)
+                    && it.positions.is_empty()
+                    && rows.iter().all(|row| (row.key.partition.0 as usize) < it.known_partitions)
+            })
         };
         self.has_committed
             && self.empty_since.is_none()
-            && offsets.iter().all(|row| row.offset.0 >= 0)
-            && offsets.chunk_by(|one, other| one.key.topic == other.key.topic).all(|rows| is_known(&rows[0]))
+            && offsets.chunk_by(|one, other| one.key.topic == other.key.topic).all(is_known)
     }
 
     /// Begins an interest in a topic in which the group has a commit. `now` is `None` for an old commit.
     pub(crate) fn note_commit(&mut self, topic: &Topic, now: Option<i64>) {
-        if !self.has_committed || self.empty_since.is_some() || !self.topics.contains_key(&topic.name) {
-            if self.is_empty() {
-                self.began_at = now;
-            }
-            self.topics.entry(topic.name.clone()).or_insert_with(|| Interest::in_existing(topic));
+        if self.is_empty() {
+            self.began_at = now;
+        }
+        if self.topics.get(&topic.name).is_none_or(|it| it.is_unconfirmed) {
+            self.topics.insert(topic.name.clone(), Interest::in_existing(topic));
+            self.is_changed = true;
+        }
+        if !self.has_committed || self.empty_since.is_some() {
+            self.topics.values_mut().for_each(|it| it.given.clear());
             self.has_committed = true;
             self.empty_since = None;
             self.is_changed = true;
         }
     }
 
-    /// Frees a position that a stored commit has replaced.
-    pub(crate) fn note_replaced(&mut self, topic: &Topic, partition: i32) {
-        if let Some(interest) = interest_in(&mut self.topics, topic) {
-            interest.told.1.remove(&partition);
-            self.is_changed |= interest.positions.remove(&partition).is_some();
-        }
+    /// Whether the group has its offset in this partition from rule 1, and has never committed.
+    pub(crate) fn is_given(&self, row: &OffsetRow) -> bool {
+        let interest = self.topics.get(&row.topic_name);
+        row.offset == Offset::ZERO && interest.is_some_and(|it| it.given.contains_key(&row.key.partition.0))
     }
 
-    /// Begins or renews an interest in a topic that a consumer has not found. `deleted` is the id that it has read before.
-    pub(crate) fn note_missing(&mut self, name: &str, deleted: Option<TopicId>, now: i64) {
+    /// Notes which partitions with given offsets have records. Returns those that have had them since `cutoff`.
+    pub(crate) fn age_given(
+        &mut self,
+        topics: &Topics,
+        with_records: &HashSet<OffsetKey>,
+        now: i64,
+        cutoff: i64,
+    ) -> Vec<OffsetKey> {
+        let mut old = Vec::new();
+        for (topic, interest) in
+            self.topics.iter_mut().filter_map(|(name, it)| Some((topics.named(name)?, it)))
+        {
+            for (partition, since) in interest.given.iter_mut().filter(|_| interest.id == Some(topic.id.0)) {
+                let key = topic.offset_key(*partition);
+                if since.is_none() && with_records.contains(&key) {
+                    *since = Some(now);
+                    self.is_changed = true;
+                }
+                old.extend(since.is_some_and(|it| it <= cutoff).then_some(key));
+            }
+        }
+        old
+    }
+
+    /// Notes that the group has lost its offset in a partition.
+    pub(crate) fn note_deleted(&mut self, topic: &Topic, partition: i32) {
+        let interest = self.topics.get_mut(&topic.name);
+        self.is_changed |= interest.is_some_and(|it| it.given.remove(&partition).is_some());
+    }
+
+    /// Begins or renews an interest in a topic that a connection has not found.
+    pub(crate) fn note_missing(&mut self, name: &str, asker: Asker, now: i64) {
         if let Some(interest) = self.topics.get_mut(name) {
+            interest.asker.take_if(|it| *it != asker);
             if interest.idle_since.is_some_and(|it| now.saturating_sub(it) >= RENEWAL_MS) {
                 interest.idle_since = Some(now);
                 self.is_changed = true;
             }
-        } else if self.topics.len() < IDLE_MAX {
-            let interest =
-                Interest { id: deleted.map(|it| it.0), idle_since: Some(now), ..Interest::default() };
-            self.topics.insert(name.into(), interest);
-            self.is_changed = true;
+        } else {
+            self.add_idle(
+                name,
+                now,
+                Interest { is_unconfirmed: true, asker: Some(asker), ..Interest::default() },
+            );
         }
     }
 
-    /// Whether [`follow_topics`](Self::follow_topics) has something to do.
-    pub(crate) fn lacks_topics(&self, topics: &Topics) -> bool {
-        self.topics.iter().any(|(name, it)| topics.named(name).is_some_and(|topic| it.id != Some(topic.id.0)))
+    /// Ends the interests that only this connection has begun.
+    pub(crate) fn note_no_consumer(&mut self, asker: Asker) {
+        let ended = self.topics.extract_if(.., |_, it| it.is_unconfirmed && it.asker == Some(asker));
+        self.is_changed |= ended.count() > 0;
+    }
+
+    /// Begins an interest in a topic that the group was reading until its deletion.
+    pub(crate) fn note_deleted_topic(&mut self, name: &str, id: TopicId, at: i64) {
+        if !self.topics.contains_key(name) {
+            self.add_idle(name, at, Interest { id: Some(id.0), is_unconfirmed: true, ..Interest::default() });
+        }
+    }
+
+    /// Whether the group has yet to follow a change of this topic.
+    pub(crate) fn is_behind_in(&self, topic: &Topic) -> bool {
+        self.topics.get(&topic.name).is_some_and(|it| it.is_behind(topic))
+    }
+
+    /// The same for any topic.
+    pub(crate) fn is_behind(&self, topics: &Topics) -> bool {
+        self.topics.iter().any(|(name, it)| topics.named(name).is_some_and(|topic| it.is_behind(topic)))
     }
 
     /// Adopts the topics that were created since the interest began. Returns the names that belonged to other topics before.
     pub(crate) fn follow_topics(&mut self, topics: &Topics) -> Vec<Arc<str>> {
         let mut recreated = Vec::new();
         for (name, interest) in &mut self.topics {
-            if let Some(topic) = topics.named(name).filter(|it| interest.id != Some(it.id.0)) {
+            let Some(topic) = topics.named(name).filter(|it| interest.is_behind(it)) else { continue };
+            self.is_changed = true;
+            if interest.id != Some(topic.id.0) {
                 recreated.extend(interest.id.map(|_| name.clone()));
-                *interest =
-                    Interest { id: Some(topic.id.0), idle_since: interest.idle_since, ..Interest::default() };
-                self.is_changed = true;
+                let Interest { idle_since, is_unconfirmed, asker, .. } = *interest;
+                *interest = Interest {
+                    id: Some(topic.id.0),
+                    idle_since,
+                    is_unconfirmed,
+                    asker,
+                    ..Interest::default()
+                };
             }
         }
         recreated
+    }
+
+    /// The offsets that the group must get, unless it has others there. Store them before the interests.
+    pub(crate) fn take_new_offsets(&mut self, topics: &Topics) -> Vec<(OffsetKey, Offset)> {
+        let mut offsets = Vec::new();
+        for (name, interest) in self.topics.iter_mut().filter(|(_, it)| !it.is_unconfirmed) {
+            let Some(topic) = topics.named(name).filter(|it| interest.id == Some(it.id.0)) else { continue };
+            let mut new = mem::take(&mut interest.positions);
+            if !self.has_committed {
+                // Release 0.7 has promised such a group nothing beyond its running members.
+                new.retain(|_, offset| *offset < 0);
+                interest.known_partitions = interest.known_partitions.max(interest.begun_partitions);
+            }
+            for partition in interest.known_partitions..topic.partitions.len() {
+                new.entry(partition as i32).or_insert(0);
+            }
+            interest.known_partitions = interest.known_partitions.max(topic.partitions.len());
+            new.retain(|partition, offset| *offset >= 0 && topic.partition(*partition).is_some());
+            if !self.has_committed {
+                interest.given.extend(new.keys().map(|partition| (*partition, None)));
+            }
+            offsets.extend(new.into_iter().map(|(partition, it)| (topic.offset_key(partition), Offset(it))));
+        }
+        offsets
     }
 
     /// Begins an interest in each subscribed topic, and ends those that the group no longer needs. Returns how many idle ones had to go early.
@@ -279,33 +279,31 @@ impl Interests {
         now: i64,
     ) -> usize {
         for name in subscribed {
-            if !self.topics.contains_key(name) {
-                let interest = match topics.named(name) {
-                    Some(topic)
-                        if topic.is_internal
-                            || topic.partitions.first().is_some_and(|it| it.id() <= newest_log) =>
-                    {
-                        Interest::in_existing(topic)
-                    }
-                    topic => Interest { id: topic.map(|it| it.id.0), ..Interest::default() },
-                };
-                self.topics.insert(name.clone(), interest);
-                self.began_at = self.began_at.or(Some(now));
-                self.is_changed = true;
+            if let Some(interest) = self.topics.get_mut(name) {
+                self.is_changed |= mem::take(&mut interest.is_unconfirmed);
+                continue;
             }
+            let is_older =
+                |it: &Topic| it.is_internal || it.partitions.first().is_some_and(|it| it.id() <= newest_log);
+            let interest = match topics.named(name) {
+                Some(topic) if is_older(topic) => Interest::in_existing(topic),
+                topic => Interest { id: topic.map(|it| it.id.0), ..Interest::default() },
+            };
+            self.topics.insert(name.clone(), interest);
+            self.began_at = self.began_at.or(Some(now));
+            self.is_changed = true;
         }
         if !subscribed.is_empty() {
             self.note_empty(false, now);
         }
-        let has_committed = self.has_committed;
-        let is_changed = &mut self.is_changed;
         self.topics.retain(|name, interest| {
             let topic = topics.named(name);
-            let is_needed = subscribed.contains(name) || (has_committed && topic.is_some());
+            let has_offsets = self.has_committed || !interest.given.is_empty();
+            let is_needed = subscribed.contains(name) || (has_offsets && topic.is_some());
             let idle_since = if is_needed { None } else { interest.idle_since.or(Some(now)) };
-            let stays = idle_since
-                .is_none_or(|it| interest.is_awaited(topic) && now.saturating_sub(it) <= IDLE_MS_MAX);
-            *is_changed |= mem::replace(&mut interest.idle_since, idle_since) != idle_since || !stays;
+            let is_awaited = interest.is_unconfirmed || topic.is_none_or(|it| interest.is_behind(it));
+            let stays = idle_since.is_none_or(|it| is_awaited && now.saturating_sub(it) <= IDLE_MS_MAX);
+            self.is_changed |= mem::replace(&mut interest.idle_since, idle_since) != idle_since || !stays;
             stays
         });
         if self.is_empty() {
@@ -320,6 +318,13 @@ impl Interests {
         self.is_changed |= mem::replace(&mut self.empty_since, since) != since;
     }
 
+    fn add_idle(&mut self, name: &str, since: i64, interest: Interest) {
+        if self.topics.len() < IDLE_MAX {
+            self.topics.insert(name.into(), Interest { idle_since: Some(since), ..interest });
+            self.is_changed = true;
+        }
+    }
+
     fn drop_oldest_idle(&mut self) -> usize {
         let idle = self.topics.iter().filter_map(|(name, it)| Some((it.idle_since?, name.clone())));
         let mut idle = Vec::from_iter(idle);
@@ -332,22 +337,13 @@ impl Interests {
     }
 }
 
-fn interest_in<'a>(all: &'a mut BTreeMap<Arc<str>, Interest>, topic: &Topic) -> Option<&'a mut Interest> {
-    all.get_mut(&topic.name).filter(|it| it.id == Some(topic.id.0))
-}
-
 impl Interest {
     fn in_existing(topic: &Topic) -> Self {
-        Self { id: Some(topic.id.0), older_partitions: topic.partitions.len(), ..Self::default() }
+        Self { id: Some(topic.id.0), known_partitions: topic.partitions.len(), ..Self::default() }
     }
 
-    fn is_younger(&self, partition: i32) -> bool {
-        usize::try_from(partition).is_ok_and(|it| it >= self.older_partitions)
-    }
-
-    /// Whether the topic is missing, or so new that no member has begun it. A consumer may leave its group while it waits.
-    fn is_awaited(&self, topic: Option<&Arc<Topic>>) -> bool {
-        topic.is_none_or(|it| self.id != Some(it.id.0))
-            || (self.older_partitions == 0 && self.begun_partitions == 0)
+    fn is_behind(&self, topic: &Topic) -> bool {
+        let lacks_offsets = self.known_partitions < topic.partitions.len() || !self.positions.is_empty();
+        self.id != Some(topic.id.0) || (lacks_offsets && !self.is_unconfirmed)
     }
 }

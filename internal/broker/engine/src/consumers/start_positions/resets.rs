@@ -1,15 +1,14 @@
-//! Rule 3: a consumer whose records are gone gets the first record that exists, when it asks for the end.
+//! Rule 3: a connection whose records are gone gets the first record that exists, when it asks for the end.
 //!
 //! A reset begins with a fetch below the start of a log, or at a position of a deleted topic. The connection's next successful fetch ends it.
 //!
-//! A longer new topic has that position too. So the broker refuses it once, on the connection that was reading the deleted topic.
+//! A longer new topic has that position too. So the broker refuses it once, on each connection that was reading the deleted topic.
 
 use std::{
-    collections::{BTreeMap, HashMap, HashSet},
-    ops::RangeInclusive,
+    collections::HashMap,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
 };
@@ -19,59 +18,47 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::Log;
 use parking_lot::Mutex;
 
-use super::{BoundsQuestion, Consumer, PURGE_INTERVAL};
-use crate::{
-    Topic,
-    consumers::fetch_positions::{Fetcher, OldReader},
-};
+use crate::Topic;
 
 /// Java's consumer resets at its next poll, which may take `max.poll.interval.ms`.
 const RESET_TIME: Duration = Duration::from_secs(300);
-/// KafkaJS and franz-go ask on another connection.
-const OTHER_CONNECTION_TIME: Duration = Duration::from_secs(10);
-/// How long after a successful fetch librdkafka may repeat its question. It pauses for half a second.
+/// How long after a successful fetch in a new topic librdkafka may repeat its question. It pauses for half a second.
 const REPEAT_TIME: Duration = Duration::from_secs(5);
+/// A request for the end that follows one for the start within this time is a question for both bounds.
+const BOUNDS_TIME: Duration = Duration::from_secs(1);
 const DELETED_TIME: Duration = Duration::from_millis(DAY_MS as u64);
-/// A consumer finds a new topic within this time.
-const OLD_POSITION_TIME: Duration = Duration::from_secs(600);
-/// About how much memory a reset, a deleted partition and an old position take together.
+/// About how much memory a deleted partition, a connection's offset and its reset take together.
 const ENTRY_BYTES: usize = 320;
 
-#[derive(Default)]
-pub(crate) struct Resets {
-    /// Without resets, a fetch takes no lock.
-    has_resets: AtomicBool,
-    open: Mutex<OpenResets>,
+/// The part that all connections share.
+#[derive(Debug, Default)]
+pub struct Resets {
     /// The ends of deleted partitions and the times of their deletion, by the names of their logs.
     deleted: Mutex<HashMap<Arc<str>, (Offset, Duration)>>,
-    /// Without old positions, a fetch takes no lock. Their lock comes before that of `deleted`.
-    has_old_positions: AtomicBool,
-    old_positions: Mutex<OldPositions>,
-    /// The most resets, deleted partitions and old positions, each.
+    /// The numbers of offsets and resets that all connections hold.
+    offsets: AtomicUsize,
+    resets: AtomicUsize,
+    /// The most deleted partitions, offsets and resets, each.
     len_max: usize,
 }
 
-#[derive(Default)]
-struct OpenResets {
-    /// The key ends with the connection.
-    all: BTreeMap<(LogId, Fetcher, u64), Reset>,
-    purged_at: Duration,
+/// Where one connection reads, and its resets.
+#[derive(Debug)]
+pub struct ConnectionReads {
+    shared: Arc<Resets>,
+    /// The offset of the last successful fetch in each log.
+    offsets: HashMap<LogId, Option<Offset>>,
+    /// The last log of each name.
+    logs: HashMap<Arc<str>, LogId>,
+    resets: HashMap<LogId, Reset>,
 }
 
-#[derive(Default)]
-struct OldPositions {
-    /// Where a connection may have stood in the deleted partition, by the new log.
-    all: HashMap<(LogId, u64), RangeInclusive<Offset>>,
-    until: Duration,
-}
-
+#[derive(Debug)]
 struct Reset {
-    began_at: Duration,
-    /// Whether the consumer may ask on another connection.
-    is_shared: bool,
-    /// The time of the first successful fetch, if the consumer may still repeat its question.
-    fetched_at: Option<Duration>,
-    bounds_question: BoundsQuestion,
+    until: Duration,
+    /// Whether the consumer may ask again after it has fetched.
+    may_repeat: bool,
+    asked_for_start_at: Option<Duration>,
 }
 
 impl Resets {
@@ -95,138 +82,108 @@ impl Resets {
         }
     }
 
-    pub(super) fn was_deleted_since(&self, log: &dyn Log, time: Duration) -> bool {
+    /// An undelete has brought the old records back, so the old positions are right.
+    pub(crate) fn note_restored(&self, topic: &Topic) {
+        let mut deleted = self.deleted.lock();
+        topic.partitions.iter().for_each(|log| _ = deleted.remove(&log.name()));
+    }
+
+    /// Whether a topic of this log's name was deleted at this time or later, as far as the broker remembers.
+    pub fn was_deleted_since(&self, log: &dyn Log, time: Duration) -> bool {
         self.deleted.lock().get(&log.name()).is_some_and(|(_, at)| *at >= time)
     }
 
-    /// Call it before any client can see the new logs.
-    pub(crate) fn note_recreated(&self, readers: Vec<OldReader>, now: Duration) {
-        for OldReader { log, connection, from } in readers {
-            let mut old = self.old_positions.lock();
-            if let Some(&(end, _)) =
-                self.deleted.lock().get(&log.name()).filter(|_| old.all.len() < self.len_max)
-            {
-                old.all.insert((log.id(), connection), from.max(Offset(1))..=end);
-                old.until = now + OLD_POSITION_TIME;
-                self.has_old_positions.store(true, Ordering::Release);
-            }
-        }
+    fn reserve(&self, count: &AtomicUsize) -> bool {
+        count
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |it| (it < self.len_max).then_some(it + 1))
+            .is_ok()
     }
 
-    /// An undelete has brought the old records back, so the old positions are right.
-    pub(crate) fn note_restored(&self, topic: &Topic) {
-        let logs: HashSet<_> = topic.partitions.iter().map(|log| log.id()).collect();
-        self.old_positions.lock().all.retain(|(log, _), _| !logs.contains(log));
-    }
-
-    pub(super) fn take_old_position(
-        &self,
-        consumer: Consumer,
-        log: LogId,
-        now: Duration,
-    ) -> Option<RangeInclusive<Offset>> {
-        if !self.has_old_positions.load(Ordering::Acquire) {
-            return None;
-        }
-        let mut old = self.old_positions.lock();
-        if now >= old.until {
-            *old = OldPositions::default();
-        }
-        let position = old.all.remove(&(log, consumer.connection));
-        self.has_old_positions.store(!old.all.is_empty(), Ordering::Release);
-        position
-    }
-
-    pub(super) fn begin(
-        &self,
-        consumer: Consumer,
-        log: &dyn Log,
-        offset: Offset,
-        is_shared: bool,
-        now: Duration,
-    ) {
-        let is_of_deleted_topic = || {
-            self.deleted
-                .lock()
-                .get(&log.name())
-                .is_some_and(|(end, at)| offset <= *end && now < *at + DELETED_TIME)
-        };
-        let is_reset = offset.0 >= 0 && (offset < log.bounds().log_start || is_of_deleted_topic());
-        let mut open = self.open.lock();
-        let key = (log.id(), consumer.fetcher, consumer.connection);
-        open.all.remove(&key);
-        open.purge(now);
-        if is_reset && open.all.len() < self.len_max {
-            open.all.insert(
-                key,
-                Reset {
-                    began_at: now,
-                    is_shared,
-                    fetched_at: None,
-                    bounds_question: BoundsQuestion::default(),
-                },
-            );
-            self.has_resets.store(true, Ordering::Release);
-        }
-    }
-
-    pub(super) fn end(&self, consumer: Consumer, logs: impl Iterator<Item = LogId>, now: Duration) {
-        if self.has_resets.load(Ordering::Acquire) {
-            let mut open = self.open.lock();
-            for log in logs {
-                let key = (log, consumer.fetcher, consumer.connection);
-                if !consumer.repeats_resets {
-                    open.all.remove(&key);
-                } else if let Some(reset) = open.all.get_mut(&key) {
-                    reset.fetched_at.get_or_insert(now);
-                }
-            }
-            open.purge(now);
-            self.has_resets.store(!open.all.is_empty(), Ordering::Release);
-        }
-    }
-
-    pub(super) fn note_earliest(&self, consumer: Consumer, log: LogId, now: Duration) {
-        self.for_each(consumer, log, now, |it| it.bounds_question.begin(consumer, now));
-    }
-
-    /// Whether a request for the end is a part of a reset.
-    pub(super) fn leads_to_start(&self, consumer: Consumer, log: LogId, now: Duration) -> bool {
-        let mut is_reset = false;
-        self.for_each(consumer, log, now, |it| is_reset |= !it.bounds_question.end(consumer, now));
-        is_reset
-    }
-
-    /// Visits the resets that a request of this consumer may belong to.
-    fn for_each(&self, consumer: Consumer, log: LogId, now: Duration, mut visit: impl FnMut(&mut Reset)) {
-        if !self.has_resets.load(Ordering::Acquire) {
-            return;
-        }
-        let of_client = (log, consumer.fetcher, 0)..=(log, consumer.fetcher, u64::MAX);
-        for ((.., connection), reset) in self.open.lock().all.range_mut(of_client) {
-            if reset.lasts(*connection == consumer.connection, now) {
-                visit(reset);
-            }
-        }
+    fn deleted_had(&self, log: &dyn Log, offset: Offset, now: Duration) -> bool {
+        let deleted = self.deleted.lock();
+        offset.0 > 0
+            && deleted.get(&log.name()).is_some_and(|(end, at)| offset <= *end && now < *at + DELETED_TIME)
     }
 }
 
-impl Reset {
-    fn lasts(&self, on_own_connection: bool, now: Duration) -> bool {
-        match (self.fetched_at, on_own_connection) {
-            (None, true) => now < self.began_at + RESET_TIME,
-            (None, false) => self.is_shared && now < self.began_at + OTHER_CONNECTION_TIME,
-            (Some(fetched_at), true) => now < fetched_at + REPEAT_TIME,
-            (Some(_), false) => false,
+impl ConnectionReads {
+    pub fn new(shared: Arc<Resets>) -> Self {
+        Self { shared, offsets: HashMap::new(), logs: HashMap::new(), resets: HashMap::new() }
+    }
+
+    /// Call it when a fetch arrives. Returns whether the fetch continues at the connection's position in a deleted topic.
+    pub fn note_fetch(&mut self, log: &dyn Log, offset: Offset, now: Duration) -> bool {
+        if self.offsets.contains_key(&log.id()) {
+            return false;
         }
+        self.add(log).is_some_and(|old| offset >= old && self.shared.deleted_had(log, offset, now))
+    }
+
+    pub fn note_success(&mut self, log: LogId, offset: Offset, now: Duration) {
+        self.offsets.entry(log).and_modify(|it| *it = Some(offset));
+        match self.resets.get_mut(&log) {
+            Some(reset) if reset.may_repeat && now < reset.until => {
+                reset.until = reset.until.min(now + REPEAT_TIME)
+            }
+            Some(_) => self.end_reset(log),
+            None => {}
+        }
+    }
+
+    /// `may_repeat` tells whether the library asks for the end again if a rebalance overtakes the answer.
+    pub fn note_out_of_range(&mut self, log: &dyn Log, offset: Offset, may_repeat: bool, now: Duration) {
+        self.end_reset(log.id());
+        let has_read = matches!(self.offsets.get(&log.id()), Some(Some(_)));
+        let is_old = !has_read && self.shared.deleted_had(log, offset, now);
+        let is_lost = (Offset::ZERO..log.bounds().log_start).contains(&offset);
+        if (is_old || is_lost) && self.shared.reserve(&self.shared.resets) {
+            let reset =
+                Reset { until: now + RESET_TIME, may_repeat: may_repeat && is_old, asked_for_start_at: None };
+            self.resets.insert(log.id(), reset);
+        }
+    }
+
+    pub fn note_question_for_start(&mut self, log: LogId, now: Duration) {
+        if let Some(reset) = self.resets.get_mut(&log) {
+            reset.asked_for_start_at = Some(now);
+        }
+    }
+
+    /// Returns whether the question belongs to a reset. `may_be_bound` tells whether it can be half of a question for both bounds.
+    pub fn note_question_for_end(&mut self, log: &dyn Log, may_be_bound: bool, now: Duration) -> bool {
+        // The consumer chooses a new position, so it has none in a deleted topic.
+        if !self.offsets.contains_key(&log.id()) && self.logs.contains_key(&log.name()) {
+            self.add(log);
+        }
+        let Some(reset) = self.resets.get_mut(&log.id()) else { return false };
+        let is_bound =
+            reset.asked_for_start_at.take_if(|_| may_be_bound).is_some_and(|at| now <= at + BOUNDS_TIME);
+        !is_bound && now < reset.until
+    }
+
+    fn end_reset(&mut self, log: LogId) {
+        if self.resets.remove(&log).is_some() {
+            self.shared.resets.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Begins to follow a log, if there is memory. Returns the connection's offset in the previous log of its name.
+    fn add(&mut self, log: &dyn Log) -> Option<Offset> {
+        let name = log.name();
+        let previous = self.logs.get(&name).copied();
+        if previous.is_some() || self.shared.reserve(&self.shared.offsets) {
+            self.logs.insert(name, log.id());
+            self.offsets.insert(log.id(), None);
+        }
+        let previous = previous?;
+        self.end_reset(previous);
+        self.offsets.remove(&previous)?
     }
 }
 
-impl OpenResets {
-    fn purge(&mut self, now: Duration) {
-        if now >= self.purged_at + PURGE_INTERVAL {
-            self.all.retain(|_, it| it.lasts(true, now));
-            self.purged_at = now;
-        }
+impl Drop for ConnectionReads {
+    fn drop(&mut self) {
+        self.shared.offsets.fetch_sub(self.logs.len(), Ordering::Relaxed);
+        self.shared.resets.fetch_sub(self.resets.len(), Ordering::Relaxed);
     }
 }

@@ -14,7 +14,7 @@ use super::{
     format::{self, GroupMetadata},
     published::{Published, STEP_BYTES, STEP_RECORDS},
 };
-use crate::{consumers::StoredGroups, groups::is_visible};
+use crate::consumers::StoredGroups;
 
 /// How many groups or offsets one call of the store returns.
 const PAGE: usize = 250;
@@ -56,9 +56,7 @@ impl Scan<'_> {
         log.with_records(self.epoch, move |it, _| it.begin_scan(now)).await?;
         let mut stored_groups = StoredGroups::all(self.topic.env.storage.groups(), PAGE);
         while let Some(group) = stored_groups.next().await? {
-            if group.kind != Some(GroupKind::Share)
-                && is_visible(self.topic.env.storage.groups(), &group).await?
-            {
+            if group.kind != Some(GroupKind::Share) {
                 // Burrow 1.2 ignores the owner of a partition whose offset it does not know yet.
                 self.compare_offsets(&group.id).await?;
                 self.compare_group(&group).await?;

@@ -5,46 +5,31 @@ use std::sync::Arc;
 use ottla_storage::{GroupChange, NOTE_SETTING, StoredSettings, note_owner};
 
 use super::*;
-use crate::{
-    consumers::{fetch_positions::Fetcher, start_positions::Consumer},
-    groups::expiry::sweep,
-    load_note,
-};
+use crate::{groups::expiry::sweep, load_note};
 
 const DAY: Duration = Duration::from_secs(86_400);
 const NOTE_OF_0_6: &str = include_str!("../../consumers/history/consumers-0.6.0.json");
 
 impl Fixture {
-    /// The positions that a client gets in each partition of a topic. The members of these tests have the id `client`.
-    async fn positions_for(
-        &self,
-        client: &str,
-        connection: u64,
-        group: &str,
-        topic: &str,
-    ) -> Vec<Option<i64>> {
+    /// The offsets of a group in each partition of a topic. The list of all its offsets must agree.
+    async fn positions_of(&self, group: &str, topic: &str) -> Vec<Option<i64>> {
         let topic = self.broker.topics().named(topic).unwrap().clone();
         let keys = Vec::from_iter((0..topic.partitions.len() as i32).map(|it| topic.offset_key(it)));
-        let consumer = Consumer {
-            fetcher: Fetcher::new(client, "127.0.0.1"),
-            connection,
-            repeats_resets: false,
-            seeks_position: false,
-        };
-        let found = self.groups.fetch_positions(group, consumer, keys.clone(), false).await.unwrap();
-        keys.iter().map(|key| found.iter().find(|it| it.0 == *key).map(|it| it.1.0)).collect()
+        let mut listed = self.groups.fetch_offset_page(group, None, None, 1000).await.unwrap().rows;
+        listed.retain(|it| it.key.topic == topic.id);
+        assert_eq!(self.groups.fetch_offsets(group, None, keys.clone()).await.unwrap(), listed);
+        keys.iter().map(|key| listed.iter().find(|it| it.key == *key).map(|it| it.offset.0)).collect()
     }
 
-    /// The positions that a client gets which is no member.
     async fn positions(&self, topic: &str) -> Vec<Option<i64>> {
-        self.positions_for("monitor", 0, GROUP, topic).await
+        self.positions_of(GROUP, topic).await
     }
 
     /// The positions that a new member gets.
     async fn positions_of_member(&self, group: &str, topic: &str) -> Vec<Option<i64>> {
         let joining = Heartbeat { member_id: "new".into(), ..subscribing(&[topic]) };
         self.groups.consumer_heartbeat(group, None, joining).await.unwrap();
-        self.positions_for("client", 1, group, topic).await
+        self.positions_of(group, topic).await
     }
 
     async fn delete(&self, name: &str) {
@@ -98,9 +83,9 @@ async fn added_partitions_start_at_their_first_record_until_a_client_ends_that()
     fixture.commit_now(GROUP, 4, -1).await;
     fixture.groups.delete_offsets(GROUP, vec![fixture.offset(5, 0).key]).await.unwrap();
     fixture.restart().await;
-    assert_eq!(fixture.positions("orders").await[4..], [None, None, Some(0)]);
+    assert_eq!(fixture.positions("orders").await[4..], [Some(-1), None, Some(0)]);
 
-    let all = Vec::from_iter([0, 4].map(|it| fixture.offset(it, 0).key));
+    let all = Vec::from_iter([0, 4, 6].map(|it| fixture.offset(it, 0).key));
     fixture.groups.delete_offsets(GROUP, all).await.unwrap();
     assert_eq!(fixture.positions("orders").await, [None; 7]);
     assert_eq!(fixture.groups.list().await.unwrap(), []);
@@ -118,21 +103,45 @@ async fn a_start_begins_the_interests_of_imported_offsets() {
 }
 
 #[tokio::test]
-async fn an_empty_partition_gets_a_position_that_its_first_member_does_not_see() {
-    for commits in [false, true] {
+async fn the_offset_of_a_new_partition_does_not_replace_the_first_commit_there() {
+    let mut fixture = Fixture::new().await;
+    fixture.commit_now(GROUP, 0, 0).await;
+    fixture.restart().await;
+    fixture.grow_orders(6).await;
+    fixture.commit_now(GROUP, 4, 9).await;
+    fixture.crash().await;
+    assert_eq!(fixture.positions("orders").await[3..], [None, Some(9), Some(0)]);
+}
+
+#[tokio::test]
+async fn the_positions_of_release_0_7_become_offsets_if_the_group_has_committed() {
+    for has_committed in [true, false] {
         let mut fixture = Fixture::new().await;
-        let member = fixture.alone().await;
-        assert_eq!(fixture.positions("orders").await, [None; 4]);
-        for _ in 0..2 {
-            assert_eq!(fixture.positions_for("client", 1, GROUP, "orders").await, [None; 4]);
-        }
+        fixture.commit_now(GROUP, 0, 8).await;
+        fixture.grow_orders(7).await;
+        fixture.positions("orders").await;
+        let storage = fixture.broker.env().storage.clone();
+        let keys = (usize::from(has_committed)..7).map(|it| fixture.offset(it as i32, 0).key);
+        storage.groups().delete_offsets(GROUP, keys.collect()).await.unwrap();
+        let mut row = storage.groups().load_group(GROUP).await.unwrap().unwrap().row;
+        let mut state: serde_json::Value = serde_json::from_slice(&row.state).unwrap();
+        let orders = serde_json::json!({
+            "id": fixture.offset(0, 0).key.topic.0,
+            "older_partitions": 4,
+            "begun_partitions": 6,
+            "positions": {"0": 3, "1": 5, "2": 0, "4": -1},
+            "assigned_at": 1,
+        });
+        state["interests"] =
+            serde_json::json!({"has_committed": has_committed, "topics": {"orders": orders}});
+        row.state = state.to_string().into();
+        storage.groups().change_groups(vec![GroupChange::PutGroup(row)]).await.unwrap();
         fixture.restart().await;
-        assert_eq!(fixture.positions_for("client", 2, GROUP, "orders").await, [Some(0); 4]);
-        if commits {
-            fixture.groups.commit(GROUP, claim(&member), vec![fixture.offset(0, 0)]).await.unwrap();
-        }
-        fixture.leave(member).await;
-        assert_eq!(fixture.positions("orders").await[1..], [commits.then_some(0); 3]);
+        let expected = match has_committed {
+            true => [Some(8), Some(5), Some(0), None, None, Some(0), Some(0)],
+            false => [None, None, None, None, None, None, Some(0)],
+        };
+        assert_eq!(fixture.positions("orders").await, expected);
     }
 }
 
@@ -146,7 +155,7 @@ async fn a_topic_that_comes_after_the_subscription_or_the_member_starts_at_its_f
         Heartbeat { member_epoch: joined.member_epoch, ..subscribing(&["named", "matched", "orders"]) };
     fixture.groups.consumer_heartbeat(GROUP, None, more).await.unwrap();
     for (topic, expected) in [("named", Some(0)), ("matched", Some(0)), ("orders", None)] {
-        assert_eq!(fixture.positions_for("client", 1, GROUP, topic).await[0], expected, "{topic}");
+        assert_eq!(fixture.positions(topic).await[0], expected, "{topic}");
     }
 }
 
@@ -159,8 +168,7 @@ async fn a_member_cannot_keep_its_position_in_a_topic_that_was_created_again() {
     let refused = fixture.groups.commit(GROUP, claim(&member), vec![fixture.offset(0, 50)]).await;
     assert!(matches!(refused, Err(GroupError::Classic(Refusal::UnknownMember))), "{refused:?}");
     let member = fixture.alone().await;
-    assert_eq!(fixture.committed(0).await, None);
-    assert_eq!(fixture.positions_for("client", 1, GROUP, "orders").await, [Some(0); 2]);
+    assert_eq!(fixture.positions("orders").await, [Some(0); 2]);
 
     // The members go only once.
     fixture.restart().await;
@@ -180,7 +188,7 @@ async fn a_member_that_was_just_removed_still_reads_its_other_topics() {
     }
     fixture.groups.consumer_heartbeat(GROUP, None, subscribing(&["orders", "other"])).await.unwrap();
     for name in ["orders", "other"] {
-        assert_eq!(fixture.positions_for("client", 1, GROUP, name).await, [Some(0)], "{name}");
+        assert_eq!(fixture.positions(name).await, [Some(0)], "{name}");
     }
 }
 

@@ -1,18 +1,17 @@
 //! Reads where a group stands in the partitions that this broker leads.
 
-use std::{
-    collections::{HashMap, HashSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{GroupKind, GroupListing, Log, StateStoreError};
 
 use crate::{
     Broker, Topic,
-    consumers::{fetch_positions::Fetcher, history::GroupKey},
-    groups::{GroupSettings, Subscription, split_interests, stored_subscription},
+    consumers::{
+        fetch_positions::Fetcher, has_never_committed, history::GroupKey, start_positions::Notice,
+        stored_interests,
+    },
+    groups::{GroupSettings, Subscription, stored_subscription},
     topics::losses::{offsets_of, uncommitted_since},
 };
 
@@ -128,6 +127,10 @@ async fn of_group(broker: &Broker, group: &GroupListing) -> Result<Vec<GroupPosi
     let topics = broker.topics();
     let mut positions = Vec::new();
     rows.retain(|it| it.offset.0 >= 0);
+    let store = broker.storage().groups();
+    if has_never_committed(store, &group.id, &rows).await? {
+        rows.clear();
+    }
     for rows in rows.chunk_by(|one, other| one.key.topic == other.key.topic) {
         let Some(topic) = topics.with_id(rows[0].key.topic) else { continue };
         let since = uncommitted_since(rows, !group.protocol_type.is_empty());
@@ -141,35 +144,15 @@ async fn of_group(broker: &Broker, group: &GroupListing) -> Result<Vec<GroupPosi
             positions.push(GroupPosition { topic: topic.clone(), partition, kind });
         }
     }
-    if group.kind.is_some() && !group.has_members {
-        add_start_positions(broker, &group.id, &mut positions).await?;
+    // The coordinator follows the topics only for the groups in its memory.
+    if group.kind.is_some()
+        && !group.has_members
+        && broker.ownership().coordinates(&group.id)
+        && stored_interests(store, &group.id).await?.is_behind(&topics)
+    {
+        broker.env().consumer_watch.outbox.add(&group.id, Notice::NewPartitions);
     }
     Ok(positions)
-}
-
-/// Adds the positions of a stopped group in the topics that lack its commits, such as one that was created again. They count like commits.
-async fn add_start_positions(
-    broker: &Broker,
-    group: &str,
-    positions: &mut Vec<GroupPosition>,
-) -> Result<(), StateStoreError> {
-    let stored = broker.storage().groups().load_group(group).await?;
-    // The coordinator reports an unreadable group.
-    let stored = stored.and_then(|it| split_interests(&it.row).ok());
-    let Some((row, interests)) = stored.filter(|(_, it)| it.has_committed()) else { return Ok(()) };
-    let topics = broker.topics();
-    let at = row.empty_since.unwrap_or(TimestampMs(0));
-    let committed: HashSet<_> = positions.iter().map(|it| it.topic.id).collect();
-    for topic in interests.names().filter_map(|it| topics.named(it)).filter(|it| !committed.contains(&it.id))
-    {
-        let position = |(partition, offset)| GroupPosition {
-            topic: topic.clone(),
-            partition,
-            kind: PositionKind::Committed { offset, at },
-        };
-        positions.extend(interests.positions_in(topic).map(position));
-    }
-    Ok(())
 }
 
 async fn of_queue(broker: &Broker, group: &str) -> Result<Vec<GroupPosition>, StateStoreError> {

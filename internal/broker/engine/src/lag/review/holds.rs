@@ -93,9 +93,9 @@ impl Reviewer<'_> {
             }
         } else if group.has_members || self.had_members_lately(group, positions).await? {
             read.extend(positions.iter().map(|it| (it.topic.id, &it.topic)));
-            offsets.extend(
-                positions.iter().filter_map(|it| Some((it.log().id(), self.held_offset(group, it)?))),
-            );
+            let commits = positions.iter().any(|it| it.committed_at().is_some());
+            let known = positions.iter().filter(|it| !commits || it.committed_at().is_some());
+            offsets.extend(known.filter_map(|it| Some((it.log().id(), self.held_offset(group, it)?))));
             if let Some(members) = Members::load(self.broker, &self.settings, group).await? {
                 if let Subscription::Topics(names) = &members.subscription {
                     let recent =
@@ -103,7 +103,10 @@ impl Reviewer<'_> {
                     read = recent.map(|it| (it.topic.id, &it.topic)).collect();
                     read.extend(names.iter().filter_map(|it| topics.named(it)).map(|it| (it.id, it)));
                 }
-                fetchers = members.fetchers;
+                // A fetch may be that of another consumer. So it counts only in a group that would otherwise keep everything for ever.
+                if !commits {
+                    fetchers = members.fetchers;
+                }
             }
         } else {
             return Ok(false);

@@ -37,7 +37,7 @@ use tokio::time::timeout;
 use self::reviewer::Reviewer;
 use crate::{
     Broker,
-    consumers::{history::GroupKey, review_state::REVIEW_TIMEOUT, start_positions::Consumer},
+    consumers::{history::GroupKey, review_state::REVIEW_TIMEOUT},
     groups::GroupSettings,
     records::follower_reads,
     topics::losses,
@@ -72,21 +72,15 @@ async fn keep_reviewing(broker: &Arc<Broker>, settings: GroupSettings) {
 }
 
 /// Notes the answers to a fetch.
-pub fn note_fetch(
-    broker: &Broker,
-    consumer: Consumer,
-    answers: impl Iterator<Item = Fetched>,
-    now: Duration,
-) {
+pub fn note_fetch(broker: &Broker, fetcher: Fetcher, answers: impl Iterator<Item = Fetched>, now: Duration) {
     let env = broker.env();
-    let Consumer { fetcher, connection, .. } = consumer;
     let view = env.ownership.may_lag().then(|| env.ownership.view());
     let answers = answers.inspect(|fetched| {
         if let Some(view) = &view {
             follower_reads::note(env, view, (fetched.log, fetcher), |unsent| unsent.add_fetch(*fetched));
         }
     });
-    env.fetch_positions.note(fetcher, Some(connection), answers, now, env.reviews.positions_max());
+    env.fetch_positions.note(fetcher, answers, now, env.reviews.positions_max());
 }
 
 /// Notes that a client has found no commit of a group in these partitions.

@@ -55,12 +55,12 @@ async fn answer(context: Context, call: Call, request: FetchRequest) -> Result<F
     }
     context.pause_if_wide(fetching.partitions.len()).await;
     let mut slots = slots::resolve(&context, call, &request, &fetching.partitions).await;
-    let consumer = positions::announce(&context, &mut slots, clock.monotonic());
+    positions::announce(&context, call, &mut slots, clock.monotonic()).await;
     let first = memory::first_partition(&context, &fetching);
     slots.rotate_left(first);
     let deadline = deadline(&context, &request, &slots).await;
     wait::read_when_ready(&Reader::new(&context, call, &request), &mut slots, deadline).await;
-    positions::report(&context, call, consumer, &slots, clock.monotonic()).await;
+    positions::report(&context, &slots, clock.monotonic()).await;
     // The response has the order of the request.
     slots.rotate_right(first);
     let mut summaries = Vec::with_capacity(slots.len());

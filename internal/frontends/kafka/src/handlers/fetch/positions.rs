@@ -1,9 +1,9 @@
 //! Tells the engine where the client fetches, and lets it count a loss before the client skips it.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use ottla_engine::{
-    consumers::start_positions::Consumer,
+    Topic,
     lag::review::{Fetched, count_losses_at_leaders, count_losses_first, note_fetch},
 };
 use ottla_protocol::ErrorCode;
@@ -18,42 +18,46 @@ use crate::{
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Call it before the fetch waits for records. The consumer may stop in the meantime.
-pub(super) fn announce(context: &Context, slots: &mut [Slot<'_>], now: Duration) -> Consumer {
-    let consumer = *context.session.consumer.get_or_init(|| context.consumer());
-    let watch = context.broker().env().consumer_watch();
+pub(super) async fn announce(context: &Context, call: Call, slots: &mut [Slot<'_>], now: Duration) {
     let offsets = slots.iter().filter_map(|slot| Some((slot.log.as_ref().ok()?.id(), slot.offset)));
-    watch.note_fetch(consumer, offsets, now);
-    for slot in slots {
-        if let Some(log) =
-            slot.stale_log().filter(|log| watch.is_old_position(consumer, log.id(), slot.offset, now))
-        {
-            slot.result = PartitionResult::failed(ErrorCode::OFFSET_OUT_OF_RANGE, Some(log.bounds()));
+    context.broker().env().consumer_watch().fetches.note_fetch(offsets);
+    let is_old = |slot: &&mut Slot<'_>| {
+        slot.stale_log()
+            .is_some_and(|log| context.session.reads.borrow_mut().note_fetch(&**log, slot.offset, now))
+    };
+    let mut old = Vec::from_iter(slots.iter_mut().filter(is_old));
+    if !old.is_empty() && context.resets_on_same_connection(call.version) {
+        for of_topic in old.chunk_by_mut(|one, other| one.wanted.topic == other.wanted.topic) {
+            Box::pin(refuse_old_positions(context, of_topic)).await;
+        }
+    }
+}
+
+/// Refuses the positions that the connection had in a deleted topic. A member may have got the same offsets from its group.
+async fn refuse_old_positions(context: &Context, slots: &mut [&mut Slot<'_>]) {
+    let Some(topic) = topic_of(context, &slots[0].wanted.topic) else { return };
+    // An offset beyond the end is out of range anyway.
+    let inside = slots
+        .iter()
+        .filter(|slot| slot.log.as_ref().is_ok_and(|it| slot.offset <= it.bounds().high_watermark));
+    let offsets =
+        BTreeMap::from_iter(inside.map(|slot| (topic.offset_key(slot.wanted.from.partition), slot.offset)));
+    if !offsets.is_empty() && !context.groups.is_any_committed(topic.id, &offsets).await {
+        for slot in slots {
+            slot.result = PartitionResult::failed(
+                ErrorCode::OFFSET_OUT_OF_RANGE,
+                slot.log.as_ref().ok().map(|it| it.bounds()),
+            );
             slot.role = None;
         }
     }
-    consumer
 }
 
-pub(super) async fn report(
-    context: &Context,
-    call: Call,
-    consumer: Consumer,
-    slots: &[Slot<'_>],
-    now: Duration,
-) {
+pub(super) async fn report(context: &Context, slots: &[Slot<'_>], now: Duration) {
     let session = &context.session;
-    let watch = context.broker().env().consumer_watch();
-    let succeeded =
-        slots.iter().filter(|slot| slot.result.error == ErrorCode::NONE && slot.result.preferred.is_none());
-    watch.note_success(consumer, succeeded.flat_map(|slot| &slot.log).map(|log| log.id()), now);
-    for slot in slots.iter().filter(|slot| slot.result.error == ErrorCode::OFFSET_OUT_OF_RANGE) {
-        let is_shared = context.resets_on_other_connection(call.version);
-        slot.log
-            .iter()
-            .for_each(|log| watch.note_out_of_range(consumer, &**log, slot.offset, is_shared, now));
-    }
+    note_results(context, slots, now);
     if slots.iter().any(is_beyond_end) {
-        Box::pin(report_beyond_end(context, consumer, slots)).await;
+        Box::pin(report_beyond_end(context, slots)).await;
     }
     let has_idle = session.positions_noted_at.get().is_none_or(|at| now >= at + IDLE_INTERVAL);
     if has_idle {
@@ -69,7 +73,7 @@ pub(super) async fn report(
             if result.bytes > 0 && !result.more { bounds.last_stable.max(*offset) } else { *offset };
         Some(Fetched { log: log.as_ref().ok()?.id(), from: *offset, reached, is_eventful })
     });
-    note_fetch(context.broker(), consumer, fetched, now);
+    note_fetch(context.broker(), *session.fetcher.get_or_init(|| context.fetcher()), fetched, now);
     if has_lost {
         let starts = slots.iter().filter(|slot| is_overtaken(slot));
         let starts =
@@ -81,17 +85,32 @@ pub(super) async fn report(
     }
 }
 
-async fn report_beyond_end(context: &Context, consumer: Consumer, slots: &[Slot<'_>]) {
-    let topics = context.broker().topics();
+/// Begins and ends the connection's resets.
+fn note_results(context: &Context, slots: &[Slot<'_>], now: Duration) {
+    let mut reads = context.session.reads.borrow_mut();
+    for Slot { log, offset, result, .. } in slots {
+        let Ok(log) = log else { continue };
+        if result.error == ErrorCode::NONE && result.preferred.is_none() {
+            reads.note_success(log.id(), *offset, now);
+        } else if result.error == ErrorCode::OFFSET_OUT_OF_RANGE && !context.compares_commit_with_bounds() {
+            reads.note_out_of_range(&**log, *offset, context.is_librdkafka(), now);
+        }
+    }
+}
+
+async fn report_beyond_end(context: &Context, slots: &[Slot<'_>]) {
     let mut keys =
         Vec::from_iter(slots.iter().filter(|slot| is_beyond_end(slot)).map(|slot| &slot.wanted.topic));
     keys.dedup();
-    for (name, id) in keys.into_iter().map(TopicKey::name_and_id) {
-        // The fetch has checked the permission.
-        if let Ok(topic) = permitted_topic(&topics, &name, id, |_| Ok(())) {
-            context.groups.note_fetch_beyond_end(consumer.fetcher, topic).await;
-        }
+    for topic in keys.into_iter().filter_map(|key| topic_of(context, key)) {
+        context.groups.note_fetch_beyond_end(&topic).await;
     }
+}
+
+fn topic_of(context: &Context, key: &TopicKey) -> Option<Arc<Topic>> {
+    let (name, id) = key.name_and_id();
+    // The fetch has checked the permission.
+    permitted_topic(&context.broker().topics(), &name, id, |_| Ok(())).ok().cloned()
 }
 
 fn is_beyond_end(Slot { offset, result, .. }: &Slot<'_>) -> bool {

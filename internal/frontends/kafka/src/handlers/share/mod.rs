@@ -54,7 +54,7 @@ impl Context {
         self.session.has_share_sessions.set(true);
         let begun = self.share_sessions.begin(
             self.broker(),
-            self.peer,
+            self.session.connection.id,
             &self.stopping,
             (group.into(), member.into()),
             epoch,
