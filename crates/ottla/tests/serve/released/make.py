@@ -3,7 +3,7 @@
 
     make.py COMMIT OTTLA MINIO POSTGRES_BIN
 
-COMMIT is 3d8350f, 445ca8d, 4f40bbb, 847560c or 3b8623a, OTTLA its binary, and POSTGRES_BIN the directory of initdb.
+COMMIT is 3d8350f, 445ca8d, 4f40bbb, 847560c, 3b8623a or 6b8b3d1, OTTLA its binary, and POSTGRES_BIN the directory of initdb.
 The script also needs curl and faketime. It starts its own servers on loopback. The archives stand for data that
 users have, so do not replace them with those of a later commit.
 """
@@ -29,6 +29,7 @@ SINCE_0_3 = COMMIT != "3d8350f"
 SINCE_0_4 = SINCE_0_3 and COMMIT != "445ca8d"
 SINCE_0_5 = SINCE_0_4 and COMMIT != "4f40bbb"
 SINCE_0_6 = SINCE_0_5 and COMMIT != "847560c"
+SINCE_0_7 = SINCE_0_6 and COMMIT != "3b8623a"
 HOUR = 3_600_000
 CENTURY = 100 * 365 * 24 * HOUR
 FIRST_TIME = 1_700_000_000_000
@@ -180,9 +181,8 @@ class Broker:
 
 @contextlib.contextmanager
 def serve(flags, variables=None):
-    port, settings = free_port(), [f"--set={setting}" for setting in SETTINGS]
-    if not any("http.listen" in it for it in flags):
-        settings.append("--set=http.listen=off")
+    port, given = free_port(), {flag.split("=")[1] for flag in flags if flag.startswith("--set=")}
+    settings = [f"--set={it}" for it in [*SETTINGS, "http.listen=off"] if it.split("=")[0] not in given]
     words = [OTTLA, "serve", f"--listen=127.0.0.1:{port}", *settings, *flags]
     with server(port, *words, env=clock_variables | (variables or {})) as process:
         broker = Broker(port, process)
@@ -220,6 +220,9 @@ def create(broker):
     broker.ask("quota set -u alice consumer_byte_rate=1000000")
     broker.ask("config set --all-brokers message.max.bytes=500000")
     broker.ask("config set -g billing consumer.session.timeout.ms=50000")
+    if SINCE_0_7:
+        # Schema ids begin with 1 only in the first run of a broker.
+        add_schemas(broker)
 
 
 def write(broker, stage):
@@ -239,6 +242,7 @@ def write(broker, stage):
 
 
 def add_schemas(broker):
+    broker.ask("topic create typed --set confluent.value.schema.validation=true --set retention.ms=-1")
     order = '{"type":"record","name":"Order","fields":[{"name":"item","type":"string"}%s]}'
     broker.ask("schema add typed-value -", order % "")
     broker.ask("produce typed --schema", '{"item":"tea"}')
@@ -304,12 +308,12 @@ def use_features_of_0_3(broker):
         "jobs",
         "later --set schedule.target=reminders",
         "transfers -p 2 --set order.view=all-transfers",
-        "typed --set confluent.value.schema.validation=true",
     ]:
         broker.ask(f"topic create {topic} --set retention.ms=-1")
     for place, partition in enumerate([1, 0, 0, 1]):
         broker.ask(f"produce transfers -p {partition}", f"transfer {place}")
-    add_schemas(broker)
+    if not SINCE_0_7:
+        add_schemas(broker)
     add_members(broker)
     add_queues(broker)
 
@@ -384,10 +388,10 @@ def backdate_letter(forwards, lanes):
 
 
 @contextlib.contextmanager
-def earlier_clock() -> Iterator[None]:
-    """Takes the place of `backdate_letter` since 0.4.0, because only a broker can write the checksums of state.db."""
+def shifted_clock(shift: str) -> Iterator[None]:
+    """Moves the clock of each Ottla. A script cannot change the times in state.db, because only a broker can write its checksums."""
     library = run("faketime", "-m", "now", "printenv", "LD_PRELOAD", text=True).strip()
-    clock_variables.update(LD_PRELOAD=library, FAKETIME="-2y", FAKETIME_DONT_FAKE_MONOTONIC="1")
+    clock_variables.update(LD_PRELOAD=library, FAKETIME=shift, FAKETIME_DONT_FAKE_MONOTONIC="1")
     yield
     clock_variables.clear()
 
@@ -411,11 +415,12 @@ def finish(broker):
     broker.produce("payments", 0, [20], named("plain"))
 
 
-def mqtt(port, client, packets):
+def mqtt(port, client, packets, login=()):
     """Sends packets of MQTT 3.1.1 in a session that stays, and waits for the answer to each."""
+    hello = string("MQTT") + bytes([4, 0xC0 if login else 0, 0, 0]) + b"".join(map(string, [client, *login]))
     wait_until(lambda: listens(port))
     with connect(port) as connection, connection.makefile("rb") as reader:
-        for first, body in [(0x10, string("MQTT") + b"\4\0\0\0" + string(client)), *packets]:
+        for first, body in [(0x10, hello), *packets]:
             connection.sendall(bytes([first, len(body)]) + body)
             reader.read(reader.read(2)[1])
         connection.sendall(b"\xe0\0")
@@ -519,6 +524,20 @@ def restart_without_base(running: contextlib.ExitStack, broker: Broker, flags: l
     return running.enter_context(serve(flags, {"OTTLA_TEST_SORTING": "never"}))
 
 
+def mirror(source: Broker, target: Broker) -> None:
+    """Copies ten records. Since 0.7.0, a mirror continues in a restored target only if it was running, so this one is killed."""
+    words = [str(OTTLA), "mirror", "run", f"--from=127.0.0.1:{source.port}", f"--to=127.0.0.1:{target.port}"]
+    if not SINCE_0_7:
+        run(*words, "--until-equal", env=clock_variables)
+        return
+    with subprocess.Popen(words, stdout=subprocess.DEVNULL, env=clock_variables) as command:
+        try:
+            wait_until(lambda: "ottla-mirror" in target.ask("group list -o plain"))
+            wait_until(lambda: "mirrored\t0\t10\t" in target.ask("group describe ottla-mirror -o plain"))
+        finally:
+            command.kill()
+
+
 def make_directory(folder, has_bucket=False):
     port, small, data = free_port(), "--set=wal.max=16MiB", folder / "ottla-data"
     flags = [f"--data={data}", small, *mqtt_flags(port), "--set=wal.bypass.bytes=1GiB"]
@@ -532,8 +551,7 @@ def make_directory(folder, has_bucket=False):
         write(broker, 0)
         source.ask("topic create mirrored --set retention.ms=-1")
         source.produce("mirrored", 0, range(10), named("copy"))
-        ends = [f"--from=127.0.0.1:{source.port}", f"--to=127.0.0.1:{broker.port}"]
-        run(OTTLA, "mirror", "run", "--until-equal", *ends, env=clock_variables)
+        mirror(source, broker)
         source.produce("mirrored", 0, range(10, 15), named("copy"))
         begin_mqtt(broker, port)
         if SINCE_0_5 and not has_bucket:
@@ -563,6 +581,10 @@ def make_directory(folder, has_bucket=False):
         # A stop uploads the last changes.
         if not has_bucket:
             broker.process.kill()
+    if SINCE_0_7 and not has_bucket:
+        # The backup estimates its restore point from these times, which must agree with the broker's clock.
+        for path in [*data.iterdir(), *data.glob("wal/*"), *data.glob("checkpoint/*")]:
+            os.utime(path, (path.stat().st_atime, path.stat().st_mtime - 2 * 365 * 24 * 3600))
     if SINCE_0_4 and not has_bucket:
         # During a backup, a running broker would seal the last records too.
         run(OTTLA, "storage", "backup", "backup", cwd=folder, env=clock_variables)
@@ -591,28 +613,49 @@ def make_spool(folder: Path) -> None:
     pack(f"{COMMIT}-spool.tar.gz", folder)
 
 
+class ClusterServers:
+    """The database of a cluster, and its bucket if there is a port for it."""
+
+    def __init__(self, database_port: int, bucket_port: int | None):
+        self.database = f"postgres://ottla@127.0.0.1:{database_port}/postgres"
+        self.endpoint = f"http://127.0.0.1:{bucket_port}" if bucket_port else None
+        self.flags, self.variables = [f"--cluster={self.database}"], {}
+        if bucket_port:
+            self.flags.append("--bucket=s3://ottla/fixture")
+            self.variables.update(AWS_ENDPOINT_URL=self.endpoint, AWS_REGION="us-east-1")
+            self.variables.update(AWS_ACCESS_KEY_ID=KEY, AWS_SECRET_ACCESS_KEY=SECRET)
+
+    def sql(self, statement: str) -> str:
+        return run(POSTGRES_BIN / "psql", "-XAtq", self.database, "-c", statement, text=True).strip()
+
+    def get(self, path: str) -> bytes:
+        login = ["--aws-sigv4", "aws:amz:us-east-1:s3", "-u", f"{KEY}:{SECRET}"]
+        unsigned = ["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
+        return run("curl", "-fsS", "--noproxy", "*", "--retry", "5", *login, *unsigned, f"{self.endpoint}/ottla{path}")
+
+    def save(self, folder: Path) -> None:
+        """Writes a dump of the database, and a file for each object."""
+        options = ["--schema=ottla", "--no-owner", "--rows-per-insert=1024", "--exclude-table-data=ottla.reserve"]
+        dump = run(POSTGRES_BIN / "pg_dump", *options, self.database, text=True)
+        # Older versions of psql do not know these commands.
+        (folder / "database.sql").write_text(re.sub(r"(?m)^\\(un)?restrict .*\n", "", dump))
+        for key in re.findall("<Key>fixture/(.*?)</Key>", self.get("").decode() if self.endpoint else ""):
+            path = folder / "bucket" / key
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_bytes(self.get(f"/fixture/{key}"))
+
+
 def make_cluster(folder, database_port, bucket_port=None):
-    database = f"postgres://ottla@127.0.0.1:{database_port}/postgres"
-    endpoint = f"http://127.0.0.1:{bucket_port}"
-    flags = [f"--cluster={database}", "--node-id=7"] + (["--bucket=s3://ottla/fixture"] if bucket_port else [])
+    servers = ClusterServers(database_port, bucket_port)
+    flags, variables, sql = [*servers.flags, "--node-id=7"], servers.variables, servers.sql
     port = free_port()
     if SINCE_0_3:
         flags += [*mqtt_flags(port), "--set=cluster.balance.interval.ms=1000"]
-    keys = {"AWS_ACCESS_KEY_ID": KEY, "AWS_SECRET_ACCESS_KEY": SECRET}
-    variables = {"AWS_ENDPOINT_URL": endpoint, "AWS_REGION": "us-east-1", **keys} if bucket_port else {}
-
-    def sql(statement):
-        return run(POSTGRES_BIN / "psql", "-XAtq", database, "-c", statement, text=True).strip()
 
     def count_aged(condition):
         """Ignores new objects, because MQTT writes its state after a start."""
         before = int(time.time() * 1000) - HOUR
         return sql(f"SELECT count(*) FROM ottla.object WHERE written_at < {before} AND {condition}")
-
-    def get(path):
-        login = ["--aws-sigv4", "aws:amz:us-east-1:s3", "-u", f"{KEY}:{SECRET}"]
-        unsigned = ["-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD"]
-        return run("curl", "-fsS", "--noproxy", "*", "--retry", "5", *login, *unsigned, f"{endpoint}/ottla{path}")
 
     def begin(flags):
         with serve(flags, variables) as broker:
@@ -623,12 +666,12 @@ def make_cluster(folder, database_port, bucket_port=None):
 
     sql("DROP SCHEMA IF EXISTS ottla CASCADE")
     if bucket_port:
-        get("")
+        servers.get("")
         begin(flags)
     else:
         single = folder.with_name("single")
         begin([f"--data={single}", *mqtt_flags(port)])
-        run(OTTLA, "cluster", "import", single, f"--cluster={database}", env=clock_variables)
+        run(OTTLA, "cluster", "import", single, *servers.flags, env=clock_variables)
     # A broker makes segments of runs after six hours, and merges fresh runs after ten minutes. These two
     # updates save the wait. Only they and `backdate_letter` change what the broker has written.
     sql(f"UPDATE ottla.object SET written_at = written_at - {7 * HOUR}")
@@ -644,15 +687,7 @@ def make_cluster(folder, database_port, bucket_port=None):
             finish_mqtt(broker, port)
             sql(backdate_letter("ottla.forward", "ottla.lane"))
         broker.process.kill()
-
-    options = ["--schema=ottla", "--no-owner", "--rows-per-insert=1024", "--exclude-table-data=ottla.reserve"]
-    dump = run(POSTGRES_BIN / "pg_dump", *options, database, text=True)
-    # Older versions of psql do not know these commands.
-    (folder / "database.sql").write_text(re.sub(r"(?m)^\\(un)?restrict .*\n", "", dump))
-    for key in re.findall("<Key>fixture/(.*?)</Key>", get("").decode() if bucket_port else ""):
-        path = folder / "bucket" / key
-        path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_bytes(get(f"/fixture/{key}"))
+    servers.save(folder)
     pack(f"{COMMIT}-{folder.name}.tar.gz", folder)
 
 
@@ -672,22 +707,30 @@ def postgres(work: Path, *flags: str, **options) -> Iterator[int]:
         yield port
 
 
+@contextlib.contextmanager
+def minio(work: Path) -> Iterator[int]:
+    """Runs MinIO with the bucket `ottla` in a new folder of `work`, and yields its port."""
+    (work / "minio/ottla").mkdir(parents=True)
+    port = free_port()
+    variables = {"HOME": str(work), "MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET}
+    variables.update(MINIO_UPDATE="off", MINIO_BROWSER="off", MINIO_CALLHOME_ENABLE="off", MINIO_CI_CD="on")
+    with server(port, MINIO, "server", "--quiet", f"--address=127.0.0.1:{port}", work / "minio", env=variables):
+        yield port
+
+
 def main(work):
-    for name in ["directory", "tiered", "spool", "cluster", "without-bucket", "minio/ottla"]:
-        (work / name).mkdir(parents=True)
+    for name in ["directory", "tiered", "spool", "cluster", "without-bucket"]:
+        (work / name).mkdir()
     if SINCE_0_4:
-        with earlier_clock():
+        # This takes the place of `backdate_letter`.
+        with shifted_clock("-2y"):
             make_directory(work / "directory")
             make_directory(work / "tiered", has_bucket=True)
             make_spool(work / "spool")
     else:
         make_directory(work / "directory")
 
-    bucket = free_port()
-    minio = [MINIO, "server", "--quiet", f"--address=127.0.0.1:{bucket}", work / "minio"]
-    variables = {"HOME": str(work), "MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET}
-    variables.update(MINIO_UPDATE="off", MINIO_BROWSER="off", MINIO_CALLHOME_ENABLE="off", MINIO_CI_CD="on")
-    with postgres(work) as database, server(bucket, *minio, env=variables):
+    with postgres(work) as database, minio(work) as bucket:
         make_cluster(work / "cluster", database, bucket)
         if SINCE_0_3:
             make_cluster(work / "without-bucket", database)
