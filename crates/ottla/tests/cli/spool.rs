@@ -88,6 +88,14 @@ fn the_unsent_lines_of_3b8623a_arrive_with_their_times() {
 }
 
 #[test]
+fn the_unsent_lines_of_6b8b3d1_arrive_with_their_times() {
+    check_released_spool(
+        "6b8b3d1-spool.tar.gz",
+        "1736459539742 first\n1736459539742 second\n1736459539903 third",
+    );
+}
+
+#[test]
 fn a_missing_topic_is_created_and_the_next_start_takes_the_same_partition() {
     let cluster = Cluster::builder().nodes(1).num_partitions(16).start();
     let shell = Shell::new(cluster.bootstrap_servers());

@@ -18,7 +18,7 @@ use crate::serve::{
     data_of_3d8350f::{MQTT, SETTINGS, check_whole, restart_producer, unpack},
     data_of_4f40bbb,
     data_of_445ca8d::{check_deliveries, check_restored, check_stored},
-    data_of_847560c,
+    data_of_847560c, state_of_6b8b3d1,
 };
 
 /// Fills new servers from the archive, and starts a broker.
@@ -176,4 +176,51 @@ fn a_database_of_3b8623a_with_its_bucket_opens_completely() {
 fn a_database_of_3b8623a_without_a_bucket_opens_completely() {
     let deployment = check_847560c("3b8623a-without-bucket.tar.gz", &[], data_of_3b8623a::check_restored);
     data_of_3b8623a::check_will(mqtt_address(&deployment));
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn a_database_of_6b8b3d1_with_its_bucket_opens_completely() {
+    let deployment = check_847560c(
+        "6b8b3d1-cluster.tar.gz",
+        &["--set=cluster.bucket.takeover=59494688d668d937-65"],
+        data_of_3b8623a::check_stored,
+    );
+    data_of_3b8623a::check_will(mqtt_address(&deployment));
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn a_database_of_6b8b3d1_without_a_bucket_opens_completely() {
+    let deployment = check_847560c("6b8b3d1-without-bucket.tar.gz", &[], data_of_3b8623a::check_restored);
+    data_of_3b8623a::check_will(mqtt_address(&deployment));
+}
+
+#[test]
+#[ignore = "needs Postgres and MinIO: run .ci/check-cluster"]
+fn a_database_of_6b8b3d1_with_an_encrypted_bucket_keeps_its_positions_notes_and_routes() {
+    let archive = "6b8b3d1-state-cluster.tar.gz";
+    let dir = unpack(archive);
+    let key: &'static str = format!("--bucket-key={}/bucket.key", dir.path().display()).leak();
+    let own: &[&'static str] =
+        &[key, state_of_6b8b3d1::ADMIN_PASSWORD, "--set=cluster.bucket.takeover=4d3bc2cdfb659b37-31"];
+    let mut deployment = restore(archive, [SETTINGS, MQTT, own].concat().leak());
+    let check = |broker: SocketAddr| {
+        state_of_6b8b3d1::check_users(broker, &["dave", "frank"]);
+        state_of_6b8b3d1::check_routes(broker);
+        state_of_6b8b3d1::check_retries(broker);
+        state_of_6b8b3d1::check_offsets(broker);
+        state_of_6b8b3d1::check_member_without_commits(broker);
+    };
+    check(deployment.brokers[0].address);
+
+    // The first broker may have converted the tables.
+    assert_eq!(deployment.brokers[0].end(Signal::TERM), Some(0));
+    let output = deployment.run_on_storage(&["cluster", "check", "--records", key]);
+    assert!(output.status.success(), "{output:?}");
+    deployment.start_missing();
+    let broker = deployment.brokers[0].address;
+    check(broker);
+    state_of_6b8b3d1::check_sessions(broker, mqtt_address(&deployment));
+    state_of_6b8b3d1::check_awaited_topic(broker);
 }

@@ -50,7 +50,7 @@ pub fn check_will(mqtt: SocketAddr) {
     watcher.expect(&["gone"]);
 }
 
-fn check_deliveries(broker: &Ottla) {
+pub fn check_deliveries(broker: &Ottla) {
     check_resumed_queue(broker.addresses[0]);
     check_will(super::mqtt::address(broker));
 }

@@ -9,6 +9,7 @@ pub(crate) mod data_of_3b8623a;
 pub(crate) mod data_of_3d8350f;
 pub(crate) mod data_of_445ca8d;
 pub(crate) mod data_of_4f40bbb;
+mod data_of_6b8b3d1;
 pub(crate) mod data_of_847560c;
 mod drill;
 mod encryption;
@@ -35,6 +36,7 @@ mod secured_data;
 mod security;
 mod service;
 mod snapshots;
+pub(crate) mod state_of_6b8b3d1;
 #[cfg(target_os = "linux")]
 mod system_calls;
 mod temporary;
