@@ -8,8 +8,10 @@ from tempfile import TemporaryDirectory
 from launcher import Process, free_address, free_port, ottla_command
 from player import TIMING
 
-SETTINGS = [f"group.consumer.{bound}{name}={TIMING[value]}" for bound in ("", "min.")
-            for name, value in (("heartbeat.interval.ms", "heartbeat_ms"), ("session.timeout.ms", "session_ms"))]
+# librdkafka drops its connection if the answer to a KIP-848 heartbeat takes longer than this interval.
+HEARTBEAT_MS = 2000
+SETTINGS = [f"group.consumer.{bound}{setting}" for bound in ("", "min.")
+            for setting in (f"heartbeat.interval.ms={HEARTBEAT_MS}", f"session.timeout.ms={TIMING['session_ms']}")]
 
 
 @contextmanager

@@ -18,6 +18,7 @@ class Fault(Enum):
 
 class Excuse(Enum):
     PAUSED_BESIDE_READER = "an `earliest` member seeks to the end of one partition, and pauses another that somebody else reads"
+    RESET_TO_BEGINNING = "a reset to the beginning asks for records that are older than the group"
     UNCOMMITTED_SEEK = "a seek that no commit follows ends with the assignment"
 
 
@@ -69,10 +70,11 @@ class Comparison:
         return without(self.ottla, self.kafka)
 
     def judge_further(self, delivery: Delivery) -> Fault | Excuse | None:
-        record = delivery.record
-        if record.written <= self.first_interest(delivery.step):
-            return Fault.TOO_OLD
-        moves = [(number, step) for number, step in self.story.numbered()[record.written:delivery.step] if self.move(step, record.partition)]
+        record, interest = delivery.record, self.first_interest(delivery.step)
+        moves = [(number, step) for number, step in self.story.numbered()[record.written:delivery.step]
+                 if number >= interest and self.move(step, record.partition)]
+        if record.written <= interest:
+            return Excuse.RESET_TO_BEGINNING if moves and moves[-1][1] == Reset(self.group.name, "beginning") else Fault.TOO_OLD
         if not moves or self.move(moves[-1][1], record.partition) == "beginning":
             return None
         number, step = moves[-1]

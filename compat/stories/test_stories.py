@@ -79,6 +79,11 @@ class Checker(unittest.TestCase):
     def test_a_deleted_group_begins_anew(self) -> None:
         self.assert_fault(judge((*RESTART, DeleteGroup("A"), Start("A")), [], [Delivery(6, NEW, -1)]), Fault.TOO_OLD)
 
+    def test_a_reset_to_the_beginning_asks_for_older_records(self) -> None:
+        steps, old = (Create((1,)), Reset("A", "beginning")), [Delivery(4, OLD, -1)]
+        self.assertEqual(judge((*steps, Write((1,)), Start("A")), [], old), Verdict([], {Excuse.RESET_TO_BEGINNING}, 1))
+        self.assert_fault(judge((*steps, DeleteGroup("A"), Start("A")), [], old), Fault.TOO_OLD)
+
     def test_only_the_last_reset_counts(self) -> None:
         end, beginning, late = Reset("A", "end"), Reset("A", "beginning"), [Delivery(7, NEW, -1, 7)]
         self.assert_fault(judge((*RESTART, beginning, end, Start("A")), [], late), Fault.PASSED)

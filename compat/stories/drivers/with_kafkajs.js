@@ -2,12 +2,19 @@
 const { createInterface } = require("node:readline");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { Kafka, logLevel } = require("kafkajs");
+const Runner = require("kafkajs/src/consumer/runner");
 const RequestQueue = require("kafkajs/src/network/requestQueue");
 
 // KafkaJS wakes up each millisecond for each connection, even if no request waits. This saves that CPU time, and changes no request.
 const { scheduleCheckPendingRequests } = RequestQueue.prototype;
 RequestQueue.prototype.scheduleCheckPendingRequests = function () {
   if (this.pending.length > 0) scheduleCheckPendingRequests.call(this);
+};
+
+// With several brokers, a fetcher can outlive its consumer. It would then spin, and block all consumers of this process.
+const fetchBatches = Runner.prototype.fetch;
+Runner.prototype.fetch = function (nodeId) {
+  return this.running ? fetchBatches.call(this, nodeId) : Promise.reject(new Error("the consumer has stopped"));
 };
 
 const members = new Map();

@@ -19,8 +19,8 @@ func startKafkaGo(c command) (consumer, error) {
 	config := kafka.ReaderConfig{
 		Brokers: []string{c["address"]}, Topic: c["topic"], GroupID: c["group"],
 		SessionTimeout: c.duration("session_ms"), HeartbeatInterval: c.duration("heartbeat_ms"),
-		// kafka-go also takes this as the deadline of its socket, so it needs more time than the other clients.
-		MaxWait: 2 * c.duration("fetch_wait_ms"),
+		// This is the deadline of the socket. kafka-go asks the broker to wait one second less.
+		MaxWait: c.duration("fetch_wait_ms") + time.Second,
 	}
 	if c["reset"] == "latest" {
 		config.StartOffset = kafka.LastOffset
