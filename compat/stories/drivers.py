@@ -54,7 +54,7 @@ class Driver:
         if self.process.returncode is None:
             self.process.kill()
         await self.process.wait()
-        await self.reader
+        await asyncio.wait([self.reader])  # An interrupt has cancelled it, which must not spare the other drivers.
 
     async def read(self) -> None:
         assert self.process.stdout
