@@ -113,7 +113,7 @@ impl Context {
         self.may_be_kafkajs(ApiKey::OFFSET_FETCH, offset_fetch_version)
     }
 
-    /// Whether a consumer names a missing topic in its subscription. The questions of such a library may be those of its admin client.
+    /// Whether a consumer names a missing topic in its subscription.
     pub(crate) fn joins_without_its_topic(&self) -> bool {
         self.is_one_of(&["apache-kafka-java", "ottla-client"])
     }

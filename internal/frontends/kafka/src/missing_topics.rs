@@ -62,7 +62,11 @@ impl Context {
         }
     }
 
-    pub(crate) fn note_missing_topic(&self, topic: &str) {
+    pub(crate) fn note_missing_topic(&self, topic: &str, may_create: bool) {
+        // The admin client of such a library asks in this way, and its consumer needs no help then.
+        if !may_create && self.joins_without_its_topic() {
+            return;
+        }
         let asked = &mut *self.session.missing_topics.borrow_mut();
         let now = self.broker().clock().monotonic();
         asked.forget_old(now);
@@ -94,8 +98,7 @@ impl Context {
 
     /// Returns whether it has reported the topic.
     fn report_missing(&self, group: &str, topic: &str) -> bool {
-        let counts = !self.joins_without_its_topic()
-            && self.allows_silently(Operation::Read, ResourceKind::Group, group)
+        let counts = self.allows_silently(Operation::Read, ResourceKind::Group, group)
             && self.allows_silently(Operation::Read, ResourceKind::Topic, topic);
         if counts {
             self.broker().env().consumer_watch().outbox.note_missing_topic(group, self.asker(), topic);

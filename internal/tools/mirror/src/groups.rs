@@ -170,7 +170,7 @@ pub async fn copy(
         return Ok(());
     }
     let offsets = translate(mirror, &commits, progresses, occasion).await?;
-    let current = match read_one(&mirror.target, group, is_share, false).await {
+    let mut current = match read_one(&mirror.target, group, is_share, false).await {
         Err(error)
             if is_share
                 && occasion != Occasion::SwitchOfGroup
@@ -180,6 +180,10 @@ pub async fn copy(
         }
         current => current.map_err(in_target)?,
     };
+    // Ottla gives these offsets to a group that has waited for the topic. It has read nothing there.
+    if !is_share && current.values().all(|it| it.offset == 0 && it.metadata.is_empty()) {
+        current.clear();
+    }
     let is_new = commits.keys().any(|it| !copied.0.contains_key(it));
     let has_moved = is_new && !current.is_empty() && has_run_in_target(mirror, group).await?;
     let mut changes = Vec::new();

@@ -153,7 +153,10 @@ impl FetchPositions {
                 Entry::Vacant(new) if fetched.is_eventful && has_room => new.insert(Position::new(now)),
                 Entry::Vacant(_) => continue,
             };
-            if position.offered_end.take() == Some(fetched.from)
+            let is_at_offered_end = position.offered_end.take() == Some(fetched.from);
+            // A new consumer with the same id has chosen the end.
+            position.is_from_deleted &= !is_at_offered_end;
+            if is_at_offered_end
                 && position.reached < Some(fetched.from)
                 && let Some(skips) = self.skips.lock().get_mut(&fetched.log).filter(|it| it.len() < SKIPS_MAX)
             {
@@ -171,7 +174,7 @@ impl FetchPositions {
         len_max: usize,
     ) {
         let mut positions = self.all.lock();
-        if self.skips.lock().contains_key(&log) && (positions.len() < len_max || positions.contains_key(&key))
+        if positions.contains_key(&key) || (positions.len() < len_max && self.skips.lock().contains_key(&log))
         {
             positions.entry(key).or_insert_with(|| Position::new(now)).offered_end = Some(end);
         }

@@ -7,7 +7,7 @@
 //! Old offsets expire only if the operator or the client has set a retention, and no record waits for the group. Otherwise they stay,
 //! unless there are [too many such groups](StoppedGroups). The positions of a share group never expire, because a member that returns would skip or repeat jobs.
 //!
-//! A group that has never committed loses each offset that the broker has given it, a week after the partition's first record.
+//! A group that has never committed loses the offsets that the broker has given it in a topic, a week after the first record there.
 //!
 //! The store finds groups with old offsets. The owner task of the groups makes the final decision, because only it knows the members.
 
@@ -184,7 +184,7 @@ impl Sweep<'_> {
         Ok(())
     }
 
-    /// Deletes the given offsets of a group that has never committed, in the partitions that have had records for long.
+    /// Deletes the given offsets of a group that has never committed, in the topics that have had records for long.
     async fn expire_given(&self, id: &str) -> Result<(), GroupError> {
         let parts = self.groups.parts();
         let topics = parts.catalog.topics();
@@ -195,15 +195,27 @@ impl Sweep<'_> {
         let logs = Vec::from_iter(logs);
         let _followed = follow(&parts.env, logs.iter().map(|it| it.1).collect()).await;
         let with_records = logs.iter().filter(|(_, log)| log.bounds().high_watermark > Offset::ZERO);
-        let with_records: HashSet<_> = with_records.map(|it| it.0).collect();
+        let with_records: HashSet<_> = with_records.map(|it| it.0.topic).collect();
         let now = parts.env.clock.wall().0;
         let cutoff = self.expiry.now.0.saturating_sub(self.expiry.retention_ms.max(GIVEN_MS_MIN));
         let expired = self.groups.run(id, move |group, step| {
             let parts = &step.context.parts;
             let topics = parts.catalog.topics();
-            let mut old = group.interests.age_given(&topics, &with_records, now, cutoff);
-            old.retain(|key| topics.with_id(key.topic).is_some_and(|topic| !awaits(topic, &group.id)));
+            let mut old_topics = HashSet::new();
+            for topic in with_records.iter().filter_map(|id| topics.with_id(*id)) {
+                if group.interests.note_records(topic, now).is_some_and(|it| it <= cutoff)
+                    && !awaits(topic, &group.id)
+                {
+                    old_topics.insert(topic.id);
+                }
+            }
+            let old = offsets
+                .iter()
+                .filter(|it| old_topics.contains(&it.key.topic) && group.interests.is_given(it));
+            let old = Vec::from_iter(old.map(|it| it.key));
             if !old.is_empty() {
+                // Otherwise the topic would count as younger than the members again.
+                group.newest_log = topics.newest_log();
                 group.note_deleted_offsets(&old, &offsets, &topics);
                 step.outcome.earlier_write = Some(parts.env.storage.groups().delete_offsets(&group.id, old));
             }

@@ -2,7 +2,11 @@
 //!
 //! The step that changes a subscription stores the interests in the same commit. The offsets of new partitions are durable before that.
 
-use std::{collections::HashSet, mem, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    mem,
+    sync::Arc,
+};
 
 use futures_util::future::OptionFuture;
 use ottla_coordinator::{Token, classic};
@@ -16,9 +20,10 @@ use super::{
     group::Group,
     memory::Short,
     parts::GroupParts,
+    start_positions::end_watches,
     step::Step,
 };
-use crate::{Topics, consumers::start_positions::NotedEnds, quoted};
+use crate::{Topics, quoted, topics::losses::offsets_of};
 
 /// Whether a row exists only for the interests of a group that never had members.
 pub(super) fn is_bare(row: &GroupRow) -> bool {
@@ -97,14 +102,10 @@ impl Group {
         let gone: HashSet<_> = deleted.iter().collect();
         let kept: HashSet<_> =
             committed.iter().filter(|it| !gone.contains(&it.key)).map(|it| it.key.topic).collect();
-        for key in deleted {
-            match topics.with_id(key.topic) {
-                Some(topic) if kept.contains(&topic.id) => {
-                    self.interests.note_deleted(topic, key.partition.0)
-                }
-                Some(topic) => self.interests.forget(&topic.name),
-                None => {}
-            }
+        for topic in
+            deleted.iter().filter(|it| !kept.contains(&it.topic)).filter_map(|it| topics.with_id(it.topic))
+        {
+            self.interests.forget(&topic.name);
         }
     }
 
@@ -125,7 +126,7 @@ impl Group {
             self.follow_subscription(step);
         }
         if !self.has_members() {
-            self.noted_ends = NotedEnds::default();
+            end_watches(mem::take(&mut self.noted_ends).into_watches(), step);
         }
         let is_changed = self.interests.take_change();
         if is_changed {
@@ -166,9 +167,13 @@ async fn add_missing_offsets(
     let store = parts.env.storage.groups();
     offsets.sort();
     let mut taken: HashSet<_> = store.pending_offsets(&group).await?.into_iter().collect();
-    let present = store.read_offsets(&group, offsets.iter().map(|it| it.0).collect()).await?;
-    taken.extend(present.iter().map(|it| it.key));
-    let committed_at = parts.env.clock.wall();
+    let mut last_commits = HashMap::new();
+    for row in offsets_of(&parts.env, &group).await? {
+        taken.insert(row.key);
+        let last = last_commits.entry(row.key.topic).or_insert(row.committed_at);
+        *last = row.committed_at.max(*last);
+    }
+    let now = parts.env.clock.wall();
     let stored = parts.catalog.while_topics_stay(|topics| {
         let row = |(key, offset): (OffsetKey, Offset)| {
             Some(OffsetRow {
@@ -177,7 +182,8 @@ async fn add_missing_offsets(
                 offset,
                 leader_epoch: LeaderEpoch::NONE,
                 metadata: String::new(),
-                committed_at,
+                // The time of a commit shows when the group has last read the topic.
+                committed_at: last_commits.get(&key.topic).copied().unwrap_or(now),
                 expires_at: None,
             })
         };

@@ -178,6 +178,11 @@ impl Groups {
             let followed = self.follow_topics(group);
             let in_step = self.run(group, move |group, step| {
                 commit.check(group, &step.context.parts)?;
+                let topics = step.context.parts.catalog.topics();
+                let mut committed = commit.offsets.iter().filter_map(|row| topics.with_id(row.key.topic));
+                if committed.any(|topic| group.interests.is_behind_in(topic)) {
+                    return Err(GroupError::Busy);
+                }
                 if has_interests && !group.interests.knows(&commit.offsets) {
                     group.note_commit(&commit.offsets, step);
                 }

@@ -159,7 +159,8 @@ impl Scheduler {
         match stored.map_err(GroupError::from).and_then(|stored| self.build(id, stored)) {
             Ok(group) => {
                 if let Some(entry) = self.table.lock(id).get_mut(id) {
-                    if group.must_follow(&self.table.parts.catalog.topics()) {
+                    // After a failed write, this step would fail again and again, and keep the requests waiting.
+                    if !entry.has_failed_write && group.must_follow(&self.table.parts.catalog.topics()) {
                         entry.topic_change.get_or_insert_default();
                     }
                     entry.group = Some(group);
@@ -184,6 +185,7 @@ impl Scheduler {
         // If storing failed, drop the group. It is then restored from its rows, which are as before the step.
         let dropped = self.table.lock(id).get_mut(id).and_then(|entry| {
             entry.is_busy = false;
+            entry.has_failed_write = !is_durable;
             entry.group.take_if(|group| !is_durable || group.is_dead())
         });
         if let Some(group) = dropped {
@@ -261,6 +263,9 @@ impl Scheduler {
             let (row, interests) = split_interests(&stored.row)?;
             group.row = Some(row).filter(|it| !is_bare(it));
             group.interests = interests;
+            if group.row.is_none() {
+                group.interests.note_no_subscription();
+            }
         }
         let topics = self.table.parts.catalog.topics();
         group.newest_log = topics.newest_log();

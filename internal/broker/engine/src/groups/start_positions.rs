@@ -9,9 +9,14 @@ use ottla_storage::{ClusterView, Log, OffsetKey, OffsetRow, PeerService, Shard, 
 use serde::Serialize;
 use tokio::time::timeout;
 
-use super::{error::GroupError, group::Group, handle::Groups, step::Step};
+use super::{
+    error::GroupError,
+    group::Group,
+    handle::Groups,
+    step::{Event, Step},
+};
 use crate::{
-    Topics,
+    Env, Topic, Topics,
     consumers::StoredGroups,
     consumers::start_positions::{
         INTEREST_BYTES, NOTE_BYTES, NOTICE_CALL, Note, Notice, Question, Seen, WATCH_CALL, Watch, WatchCall,
@@ -66,7 +71,18 @@ impl Groups {
             keys.retain(|key| group.has_members() && group.noted_ends.lacks(key));
             Ok(keys)
         });
-        let keys = keys.await?;
+        let mut keys = keys.await?;
+        if !keys.is_empty() {
+            // A lag monitor asks for all topics.
+            let subscribed = self.run(group, |group, step| {
+                let topics = step.context.parts.catalog.topics();
+                let subscription = group.machine.subscription(&step.context.settings);
+                let is_read = |topic: &Topic| !topic.is_internal && subscription.may_have(&topic.name);
+                keys.retain(|key| topics.with_id(key.topic).is_some_and(|it| is_read(it)));
+                Ok(keys)
+            });
+            keys = subscribed.await?;
+        }
         if keys.is_empty() {
             return Ok(());
         }
@@ -92,7 +108,7 @@ impl Groups {
         };
         let notes = Vec::from_iter(logs.into_iter().map(|(key, log)| (key, note(log))));
         // A broker that misses the call has no watch to report.
-        self.ask_brokers(WatchCall::Begin, notes.iter().filter_map(|(_, it)| it.as_ref()?.watch).collect())
+        ask_brokers(env, WatchCall::Begin, notes.iter().filter_map(|(_, it)| it.as_ref()?.watch).collect())
             .await;
         self.change(group, |group, step| group.add_notes(notes, step)).await
     }
@@ -102,16 +118,13 @@ impl Groups {
         let committed = question.committed.iter().map(|(key, note, _)| (*key, note));
         let notes = Vec::from_iter(committed.chain(question.open.iter().map(|(key, note)| (*key, note))));
         let seen = if question.open.is_empty() { BTreeMap::new() } else { self.requests_since(&notes).await };
-        let mut watches =
-            Vec::from_iter(notes.into_iter().filter_map(|(key, note)| Some((key, note.watch?))));
-        let concluded = self.run(group, move |group, step| {
+        let watches = Vec::from_iter(notes.into_iter().filter_map(|(key, note)| Some((key, note.watch?))));
+        let concluded = self.change(group, move |group, step| {
             step.outcome.new_offsets.extend(group.noted_ends.conclude(&question, &seen));
-            watches.retain(|(key, _)| !group.noted_ends.is_open(key));
-            Ok(watches)
+            let ended = watches.into_iter().filter(|(key, _)| !group.noted_ends.is_open(key));
+            end_watches(ended.map(|it| it.1).collect(), step);
         });
-        if let Ok(ended) = concluded.await {
-            self.ask_brokers(WatchCall::End, ended.into_iter().map(|it| it.1).collect()).await;
-        }
+        let _ = concluded.await;
     }
 
     /// Rule 3: the first records of the partitions in which these commits lie before them.
@@ -206,7 +219,7 @@ impl Groups {
             Some((*key, log, note.watch.filter(|_| !has_moved)?))
         });
         let watched = Vec::from_iter(watched);
-        let seen = self.ask_brokers(WatchCall::Report, watched.iter().map(|it| it.2).collect()).await;
+        let seen = ask_brokers(env, WatchCall::Report, watched.iter().map(|it| it.2).collect()).await;
         let _followed = follow(env, watched.iter().map(|it| it.1).collect()).await;
         let with_records = watched.iter().zip(seen).filter(|((_, log, watch), _)| {
             let bounds = log.bounds();
@@ -214,43 +227,15 @@ impl Groups {
         });
         with_records.filter_map(|((key, ..), seen)| Some((*key, seen?))).collect()
     }
-
-    /// Returns for each watch what all brokers together have seen, if each has it. A member need not fetch from the leader.
-    async fn ask_brokers(&self, kind: WatchCall, watches: Vec<Watch>) -> Vec<Option<Seen>> {
-        let env = &self.parts().env;
-        let view = env.ownership.view();
-        let own_id = env.settings().node_id;
-        let ask = async |node, watches: &[Watch]| {
-            let body = call(WATCH_CALL, &(kind, watches));
-            let answer =
-                env.ownership.peers().ask(node, PeerService::Engine, body, CALL_TIMEOUT).await.ok()?;
-            serde_json::from_slice::<Vec<Option<Seen>>>(&answer).ok()
-        };
-        let mut all = Vec::new();
-        for watches in watches.chunks(CALL_ITEMS_MAX) {
-            let mut sums = env.consumer_watch.fetches.answer(kind, watches);
-            let others = view.nodes.iter().filter(|it| it.id != own_id);
-            for answer in join_all(Vec::from_iter(others.map(|it| ask(it.id, watches)))).await {
-                let mut answer = answer.into_iter().flatten();
-                sums.iter_mut()
-                    .for_each(|sum| *sum = sum.zip(answer.next().flatten()).map(|(sum, it)| sum.and(it)));
-            }
-            all.extend(sums);
-        }
-        all
-    }
 }
 
 impl Group {
     fn add_notes(&mut self, notes: Vec<(OffsetKey, Option<Note>)>, step: &mut Step<'_>) {
-        let topics = step.context.parts.catalog.topics();
-        let subscription = self.machine.subscription(&step.context.settings);
         let has_room = Self::has_room(step, notes.len() * NOTE_BYTES);
         for (key, note) in notes {
-            match topics.with_id(key.topic).filter(|it| subscription.may_have(&it.name)) {
-                Some(topic) if has_room && !topic.is_internal => self.noted_ends.add(key, note),
-                Some(topic) => self.noted_ends.close_topic(topic.id),
-                None => {}
+            match has_room {
+                true => self.noted_ends.add(key, note),
+                false => self.noted_ends.close_topic(key.topic),
             }
         }
     }
@@ -268,6 +253,40 @@ impl Group {
         }
         self.follow_topics(step);
     }
+}
+
+/// Returns for each watch what all brokers together have seen, if each has it. A member need not fetch from the leader.
+async fn ask_brokers(env: &Env, kind: WatchCall, watches: Vec<Watch>) -> Vec<Option<Seen>> {
+    let view = env.ownership.view();
+    let own_id = env.settings().node_id;
+    let ask = async |node, watches: &[Watch]| {
+        let body = call(WATCH_CALL, &(kind, watches));
+        let answer = env.ownership.peers().ask(node, PeerService::Engine, body, CALL_TIMEOUT).await.ok()?;
+        serde_json::from_slice::<Vec<Option<Seen>>>(&answer).ok()
+    };
+    let mut all = Vec::new();
+    for watches in watches.chunks(CALL_ITEMS_MAX) {
+        let mut sums = env.consumer_watch.fetches.answer(kind, watches);
+        let others = view.nodes.iter().filter(|it| it.id != own_id);
+        for answer in join_all(Vec::from_iter(others.map(|it| ask(it.id, watches)))).await {
+            let mut answer = answer.into_iter().flatten();
+            sums.iter_mut()
+                .for_each(|sum| *sum = sum.zip(answer.next().flatten()).map(|(sum, it)| sum.and(it)));
+        }
+        all.extend(sums);
+    }
+    all
+}
+
+pub(super) fn end_watches(watches: Vec<Watch>, step: &Step<'_>) {
+    if watches.is_empty() {
+        return;
+    }
+    let env = step.context.parts.env.clone();
+    step.context.start(async move {
+        ask_brokers(&env, WatchCall::End, watches).await;
+        Event::Done
+    });
 }
 
 fn log_of<'a>(topics: &'a Topics, key: &OffsetKey) -> Option<&'a Arc<dyn Log>> {

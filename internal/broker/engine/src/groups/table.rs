@@ -61,6 +61,8 @@ pub(super) struct Entry {
     pub(super) deadline: Option<Duration>,
     /// Set if topics have changed: the newly resolved regular expressions, if any.
     pub(super) topic_change: Option<Arc<Resolved>>,
+    /// Whether its last write has failed.
+    pub(super) has_failed_write: bool,
     /// Whether it is in the owner's list of groups without members.
     pub(super) is_listed_as_memberless: bool,
     /// Whether it was used since it last was at the front of that list.

@@ -172,7 +172,7 @@ async fn find(
     if let Some(topic) = broker.topics().named(name) {
         return Ok(topic.clone());
     }
-    context.note_missing_topic(name);
+    context.note_missing_topic(name, may_create);
     if !may_create || !broker.settings().auto_create_topics {
         return Err(match ottla_engine::validate(name) {
             Ok(()) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,

@@ -244,7 +244,7 @@ fn leave(client: &mut TestClient, member: &Member) {
 }
 
 /// Asks for an offset of partition 0 of `orders`.
-fn list(client: &mut TestClient, timestamp: i64) -> i64 {
+pub(crate) fn list(client: &mut TestClient, timestamp: i64) -> i64 {
     list_in_epoch(client, timestamp, -1)
 }
 
@@ -411,6 +411,22 @@ fn an_admin_client_that_asks_for_a_group_and_a_missing_topic_waits_for_nothing()
 }
 
 #[test]
+fn a_consumer_that_creates_its_topic_gets_the_records_from_before_its_join() {
+    for library in ["apache-kafka-java", "sarama"] {
+        let mut site = Site::new();
+        let mut consumer = site.connect();
+        greet_as(&mut consumer, library);
+        let topics = Some(vec![MetadataRequestTopic { name: Some("later".into()), ..Default::default() }]);
+        consumer.call(12, &MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() });
+        ask_for_coordinator(&mut consumer, GROUP);
+        site.await_stored(GROUP, "later");
+        members::enter(&mut consumer, GROUP, "m", &["later"]);
+        let request = OffsetFetchRequest { group_id: GROUP.into(), topics: None, ..Default::default() };
+        assert_eq!(site.admin.call(7, &request).topics[0].partitions[0].committed_offset, 0, "{library}");
+    }
+}
+
+#[test]
 fn an_admin_client_takes_back_only_its_own_question() {
     let site = Site::new();
     let [mut tool, _consumer] = [(); 2].map(|()| {
@@ -524,6 +540,20 @@ fn an_empty_partition_gets_its_first_record_with_any_commit_of_a_member() {
 }
 
 #[test]
+fn a_seek_of_kafkajs_to_the_end_of_a_partition_that_was_empty_stays() {
+    let dir = scratch_dir();
+    let mut site = Site::new();
+    let setup = Setup { settings: members::AT_ONCE, clock: site.clock.clone(), ..Default::default() };
+    site.broker = TestBroker::in_directory_with(dir.path(), &setup);
+    site.admin = site.connect();
+    site.orders = create(&mut site.admin, "orders", 2);
+    let (mut consumer, member) = site.member_without_offsets();
+    site.write(0, 5);
+    site.commit_as(&mut consumer, &member, NO_OFFSET);
+    assert_eq!([site.offset(0), site.offset(1)], [NO_OFFSET, 0]);
+}
+
+#[test]
 fn a_member_with_earliest_keeps_its_backlog_beside_a_consumer_that_tails() {
     for case in [
         "reads both",
@@ -558,7 +588,8 @@ fn a_later_question_of_a_member_that_has_fetched_its_backlog_notes_no_end() {
     for restarts in [false, true] {
         let dir = scratch_dir();
         let mut site = Site::with_history();
-        site.broker = TestBroker::in_directory(dir.path(), members::AT_ONCE);
+        let setup = Setup { settings: members::AT_ONCE, clock: site.clock.clone(), ..Default::default() };
+        site.broker = TestBroker::in_directory_with(dir.path(), &setup);
         site.admin = site.connect();
         site.orders = create(&mut site.admin, "orders", 2);
         [0, 1].into_iter().for_each(|partition| _ = site.write(partition, 3));
@@ -566,7 +597,7 @@ fn a_later_question_of_a_member_that_has_fetched_its_backlog_notes_no_end() {
         [0, 1].into_iter().for_each(|partition| site.read_from("orders", partition, EARLIEST));
         if restarts {
             site.broker = TestBroker::start(&[]);
-            site.broker = TestBroker::in_directory_with(dir.path(), &Setup { seed: 2, ..Default::default() });
+            site.broker = TestBroker::in_directory_with(dir.path(), &Setup { seed: 2, ..setup });
             site.admin = site.connect();
             consumer = site.connect();
         }
@@ -578,6 +609,16 @@ fn a_later_question_of_a_member_that_has_fetched_its_backlog_notes_no_end() {
         site.commit_new_record(&mut consumer, &member);
         assert_eq!(site.offset(1), NO_OFFSET, "{restarts}");
     }
+}
+
+#[test]
+fn a_monitor_that_asks_for_other_topics_does_not_give_a_group_their_ends() {
+    let mut site = Site::with_history();
+    let other = create(&mut site.admin, "other", 1);
+    let (mut consumer, member) = site.start_at_end();
+    assert_eq!(committed(&mut site.admin, GROUP, &other, 0), NO_OFFSET);
+    site.commit_new_record(&mut consumer, &member);
+    assert_eq!([site.offset(1), committed(&mut site.admin, GROUP, &other, 0)], [3, NO_OFFSET]);
 }
 
 #[test]

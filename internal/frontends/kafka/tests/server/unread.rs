@@ -325,6 +325,42 @@ fn a_stopped_group_is_judged_by_its_position_in_a_topic_that_was_created_again()
 }
 
 #[test]
+fn a_group_that_never_commits_has_an_explained_lag_and_loses_nothing() {
+    let dir = scratch_dir();
+    let mut site = Site::new(dir.path());
+    site.join("billing");
+    let topic = create(&mut site.client, "orders", 1);
+    site.produce(&topic, 50);
+    assert_eq!(members::committed(&mut site.client, "billing", &topic, 0), 0);
+    site.fetch(&topic, 50);
+    delete(&mut site.client, 1, "orders", &[(0, 20)]);
+    site.wait(6);
+    assert_eq!(site.subjects("lag-explained"), ["billing"]);
+    delete_orders(&mut site);
+    site.wait(1);
+    for code in ["group-stuck", "records-lost", "topic-deleted"] {
+        assert_eq!(site.subjects(code), [""; 0], "{code}");
+    }
+}
+
+#[test]
+fn a_new_consumer_that_starts_at_the_end_of_a_new_topic_has_lost_nothing() {
+    let dir = scratch_dir();
+    let mut site = Site::new(dir.path());
+    let topic = create(&mut site.client, "orders", 1);
+    site.produce(&topic, 30);
+    site.fetch(&topic, 0);
+    delete_orders(&mut site);
+    let topic = create(&mut site.client, "orders", 1);
+    site.produce(&topic, 50);
+    site.client = site.broker.client();
+    assert_eq!(crate::positions::list(&mut site.client, -1), 50);
+    site.fetch(&topic, 50);
+    site.wait(6);
+    assert_eq!(site.subjects("records-lost"), [""; 0]);
+}
+
+#[test]
 fn an_old_position_in_a_new_topic_is_a_loss_unless_the_consumer_or_its_group_goes_back() {
     for case in ["goes on", "goes back", "is a member"] {
         let dir = scratch_dir();

@@ -143,7 +143,7 @@ impl FetchWatch {
 }
 
 impl Watches {
-    /// A group that never commits does not end its watches. So a new watch displaces those of the oldest log, or the oldest of its own.
+    /// A coordinator that has failed does not end its watches. So a new watch displaces those of the oldest log, or the oldest of its own.
     fn insert(&mut self, watch: Watch, len_max: usize) {
         while self.len >= len_max
             && let Some((_, dropped)) = self.by_log.pop_first()

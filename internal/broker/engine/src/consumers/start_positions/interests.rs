@@ -17,9 +17,8 @@ use serde::{Deserialize, Serialize};
 use super::notices::Asker;
 use crate::{Topic, Topics};
 
-/// About how much memory an interest takes without its name, and a given offset.
+/// About how much memory an interest takes without its name.
 pub(crate) const INTEREST_BYTES: usize = 160;
-const GIVEN_BYTES: usize = 40;
 /// How long an idle interest lasts.
 const IDLE_MS_MAX: i64 = DAY_MS;
 /// A consumer that keeps asking for a missing topic renews the stored interest only this often.
@@ -49,14 +48,17 @@ struct Interest {
     /// The last topic of this name that the group has seen.
     id: Option<[u8; 16]>,
     /// How many partitions of that topic are older than the interest, or have got their offset.
-    #[serde(alias = "older_partitions")]
+    #[serde(rename = "older_partitions")]
     known_partitions: usize,
     /// Set until a member subscribes to a topic that a connection has only asked for. The group gets no offsets there before.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     is_unconfirmed: bool,
-    /// Until the group commits: the partitions that have got the offset 0, and since when each has records.
-    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    given: BTreeMap<i32, Option<i64>>,
+    /// Until the group commits: the first of the partitions that have got the offset 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    given_from: Option<i32>,
+    /// Since when one of these has records. A new partition restarts the time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    records_since: Option<i64>,
     /// Since when neither a member nor an offset needs the interest.
     #[serde(skip_serializing_if = "Option::is_none")]
     idle_since: Option<i64>,
@@ -66,9 +68,6 @@ struct Interest {
     /// Only in rows of release 0.7: the positions that have yet to become offsets, or -1 if a client has ended one.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     positions: BTreeMap<i32, i64>,
-    /// Only in those rows: how many partitions a member has begun.
-    #[serde(skip_serializing)]
-    begun_partitions: usize,
 }
 
 impl Interests {
@@ -82,7 +81,7 @@ impl Interests {
 
     /// Whether the group has offsets, but only from rule 1. Its consumers may never commit.
     pub(crate) fn has_only_given_offsets(&self) -> bool {
-        self.topics.values().any(|it| !it.given.is_empty())
+        self.topics.values().any(|it| it.given_from.is_some())
     }
 
     pub(crate) fn empty_since(&self) -> Option<i64> {
@@ -99,7 +98,7 @@ impl Interests {
     }
 
     pub(crate) fn held_bytes(&self) -> usize {
-        self.topics.iter().map(|(name, it)| INTEREST_BYTES + name.len() + it.given.len() * GIVEN_BYTES).sum()
+        self.topics.keys().map(|name| INTEREST_BYTES + name.len()).sum()
     }
 
     /// Whether they must be stored. The next call returns `false` unless they change again.
@@ -140,7 +139,7 @@ impl Interests {
             self.is_changed = true;
         }
         if !self.has_committed || self.empty_since.is_some() {
-            self.topics.values_mut().for_each(|it| it.given.clear());
+            self.topics.values_mut().for_each(|it| (it.given_from, it.records_since) = (None, None));
             self.has_committed = true;
             self.empty_since = None;
             self.is_changed = true;
@@ -149,38 +148,16 @@ impl Interests {
 
     /// Whether the group has its offset in this partition from rule 1, and has never committed.
     pub(crate) fn is_given(&self, row: &OffsetRow) -> bool {
-        let interest = self.topics.get(&row.topic_name);
-        row.offset == Offset::ZERO && interest.is_some_and(|it| it.given.contains_key(&row.key.partition.0))
+        let given_from = self.topics.get(&row.topic_name).and_then(|it| it.given_from);
+        row.offset == Offset::ZERO && given_from.is_some_and(|it| row.key.partition.0 >= it)
     }
 
-    /// Notes which partitions with given offsets have records. Returns those that have had them since `cutoff`.
-    pub(crate) fn age_given(
-        &mut self,
-        topics: &Topics,
-        with_records: &HashSet<OffsetKey>,
-        now: i64,
-        cutoff: i64,
-    ) -> Vec<OffsetKey> {
-        let mut old = Vec::new();
-        for (topic, interest) in
-            self.topics.iter_mut().filter_map(|(name, it)| Some((topics.named(name)?, it)))
-        {
-            for (partition, since) in interest.given.iter_mut().filter(|_| interest.id == Some(topic.id.0)) {
-                let key = topic.offset_key(*partition);
-                if since.is_none() && with_records.contains(&key) {
-                    *since = Some(now);
-                    self.is_changed = true;
-                }
-                old.extend(since.is_some_and(|it| it <= cutoff).then_some(key));
-            }
-        }
-        old
-    }
-
-    /// Notes that the group has lost its offset in a partition.
-    pub(crate) fn note_deleted(&mut self, topic: &Topic, partition: i32) {
-        let interest = self.topics.get_mut(&topic.name);
-        self.is_changed |= interest.is_some_and(|it| it.given.remove(&partition).is_some());
+    /// Notes that a partition with a given offset has records. Returns since when the topic has had such records.
+    pub(crate) fn note_records(&mut self, topic: &Topic, now: i64) -> Option<i64> {
+        let interest =
+            self.topics.get_mut(&topic.name).filter(|it| it.given_from.is_some() && !it.is_behind(topic))?;
+        self.is_changed |= interest.records_since.is_none();
+        Some(*interest.records_since.get_or_insert(now))
     }
 
     /// Begins or renews an interest in a topic that a connection has not found.
@@ -198,6 +175,11 @@ impl Interests {
                 Interest { is_unconfirmed: true, asker: Some(asker), ..Interest::default() },
             );
         }
+    }
+
+    /// Call it for a group that never had members. Release 0.7 has not marked the topics that a connection has only asked for.
+    pub(crate) fn note_no_subscription(&mut self) {
+        self.topics.values_mut().for_each(|it| it.is_unconfirmed |= !self.has_committed);
     }
 
     /// Ends the interests that only this connection has begun.
@@ -250,18 +232,16 @@ impl Interests {
         for (name, interest) in self.topics.iter_mut().filter(|(_, it)| !it.is_unconfirmed) {
             let Some(topic) = topics.named(name).filter(|it| interest.id == Some(it.id.0)) else { continue };
             let mut new = mem::take(&mut interest.positions);
-            if !self.has_committed {
-                // Release 0.7 has promised such a group nothing beyond its running members.
-                new.retain(|_, offset| *offset < 0);
-                interest.known_partitions = interest.known_partitions.max(interest.begun_partitions);
-            }
+            // Without a commit, nothing shows that the group has begun at these positions.
+            new.retain(|_, offset| self.has_committed || *offset < 0);
             for partition in interest.known_partitions..topic.partitions.len() {
                 new.entry(partition as i32).or_insert(0);
             }
             interest.known_partitions = interest.known_partitions.max(topic.partitions.len());
             new.retain(|partition, offset| *offset >= 0 && topic.partition(*partition).is_some());
-            if !self.has_committed {
-                interest.given.extend(new.keys().map(|partition| (*partition, None)));
+            if let Some(first) = new.keys().next().filter(|_| !self.has_committed) {
+                interest.given_from.get_or_insert(*first);
+                interest.records_since = None;
             }
             offsets.extend(new.into_iter().map(|(partition, it)| (topic.offset_key(partition), Offset(it))));
         }
@@ -298,7 +278,7 @@ impl Interests {
         }
         self.topics.retain(|name, interest| {
             let topic = topics.named(name);
-            let has_offsets = self.has_committed || !interest.given.is_empty();
+            let has_offsets = self.has_committed || interest.given_from.is_some();
             let is_needed = subscribed.contains(name) || (has_offsets && topic.is_some());
             let idle_since = if is_needed { None } else { interest.idle_since.or(Some(now)) };
             let is_awaited = interest.is_unconfirmed || topic.is_none_or(|it| interest.is_behind(it));

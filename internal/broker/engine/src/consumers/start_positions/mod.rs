@@ -11,7 +11,7 @@
 //! `groups/start_positions.rs` applies the rules to the group's requests.
 //!
 //! Invariants:
-//! - Only a request that names its group, or one connection, identifies a client. No rule looks at a client id or an address.
+//! - Only a request that names its group, or one connection, identifies a client. No rule matches client ids or addresses.
 //! - Rules 1 and 2 store ordinary offsets, and replace none.
 //! - Only rule 3 changes an answer of ListOffsets.
 

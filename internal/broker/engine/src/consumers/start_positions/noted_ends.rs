@@ -90,7 +90,7 @@ impl NotedEnds {
             return None;
         }
         let mut committed = Vec::new();
-        for row in offsets.iter().filter(|it| it.offset.0 >= 0) {
+        for row in offsets {
             if let Some(note) = self.close(&row.key) {
                 let is_beyond = is_of_member && note.watch.is_some() && row.offset > note.end;
                 committed.push((row.key, note, is_beyond));
@@ -100,8 +100,11 @@ impl NotedEnds {
         self.commits += u64::from(is_of_member);
         let is_due = is_of_member && self.commits.is_power_of_two();
         let may_prove = committed.iter().any(|(.., is_beyond)| *is_beyond);
-        let open = self.open.iter().filter(|_| may_prove || is_due).filter(|(_, it)| may_prove || it.1);
-        let open = Vec::from_iter(open.map(|(key, (note, _))| (*key, note.clone())));
+        let mut open = Vec::new();
+        if may_prove || is_due {
+            let asked = self.open.iter().filter(|(_, (_, is_proved))| may_prove || *is_proved);
+            open.extend(asked.map(|(key, (note, _))| (*key, note.clone())));
+        }
         (!committed.is_empty() || !open.is_empty()).then_some(Question { committed, open })
     }
 
@@ -131,6 +134,10 @@ impl NotedEnds {
             }
         }
         starts
+    }
+
+    pub(crate) fn into_watches(self) -> Vec<Watch> {
+        self.open.into_values().filter_map(|(note, _)| note.watch).collect()
     }
 
     pub(crate) fn is_open(&self, key: &OffsetKey) -> bool {

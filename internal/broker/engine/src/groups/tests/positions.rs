@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use ottla_storage::{GroupChange, NOTE_SETTING, StoredSettings, note_owner};
+use ottla_records::{BatchBuilder, BatchHeader, NewRecord};
+use ottla_storage::{GroupChange, NOTE_SETTING, Produced, Stamp, StoredSettings, note_owner};
 
 use super::*;
 use crate::{groups::expiry::sweep, load_note};
@@ -117,6 +118,7 @@ async fn the_offset_of_a_new_partition_does_not_replace_the_first_commit_there()
 async fn the_positions_of_release_0_7_become_offsets_if_the_group_has_committed() {
     for has_committed in [true, false] {
         let mut fixture = Fixture::new().await;
+        fixture.leave(fixture.alone().await).await;
         fixture.commit_now(GROUP, 0, 8).await;
         fixture.grow_orders(7).await;
         fixture.positions("orders").await;
@@ -139,7 +141,7 @@ async fn the_positions_of_release_0_7_become_offsets_if_the_group_has_committed(
         fixture.restart().await;
         let expected = match has_committed {
             true => [Some(8), Some(5), Some(0), None, None, Some(0), Some(0)],
-            false => [None, None, None, None, None, None, Some(0)],
+            false => [None, None, None, None, None, Some(0), Some(0)],
         };
         assert_eq!(fixture.positions("orders").await, expected);
     }
@@ -157,6 +159,50 @@ async fn a_topic_that_comes_after_the_subscription_or_the_member_starts_at_its_f
     for (topic, expected) in [("named", Some(0)), ("matched", Some(0)), ("orders", None)] {
         assert_eq!(fixture.positions(topic).await[0], expected, "{topic}");
     }
+}
+
+#[tokio::test]
+async fn a_running_group_that_never_commits_loses_its_offset_for_good() {
+    let fixture = Fixture::new().await;
+    let joined = fixture.groups.consumer_heartbeat(GROUP, None, subscribing(&["later"])).await.unwrap();
+    let log = fixture.create("later", 1).await.partitions[0].clone();
+    let mut batch = BatchBuilder::new();
+    batch.push(&NewRecord::default()).unwrap();
+    let bytes = batch.build().unwrap();
+    let header = BatchHeader::parse(&bytes).unwrap();
+    let batch = Produced { bytes, header, stamp: Stamp::Keep, order_view: None };
+    fixture.broker.storage().append_marker(log, batch).await.unwrap();
+    let mut epoch = joined.member_epoch;
+    let mut offsets = Vec::new();
+    for _ in 0..10 {
+        fixture.sweep_after(Duration::ZERO).await;
+        offsets.extend(fixture.positions("later").await);
+        for _ in 0..DAY.as_secs() / 40 {
+            fixture.clock.advance(Duration::from_secs(40));
+            let beat = fixture.groups.consumer_heartbeat(GROUP, None, heartbeat(epoch.0, false));
+            epoch = beat.await.unwrap().member_epoch;
+        }
+    }
+    assert_eq!(offsets, [&[Some(0); 7][..], &[None; 3]].concat());
+}
+
+#[tokio::test]
+async fn a_group_that_cannot_store_the_offset_of_a_new_partition_still_answers() {
+    let mut fixture = Fixture::new().await;
+    let member = fixture.alone().await;
+    fixture.groups.commit(GROUP, claim(&member), vec![fixture.offset(0, 1)]).await.unwrap();
+    let store = MemoryStorage::of(fixture.broker.storage()).groups().clone();
+    store.fail_changes(Some(StateStoreError::DiskFull));
+    fixture.grow_orders(5).await;
+    let refused = fixture.groups.fetch_offsets(GROUP, None, vec![fixture.offset(4, 0).key]).await;
+    assert!(matches!(refused, Err(GroupError::Store(StateStoreError::DiskFull))), "{refused:?}");
+    fixture.groups.heartbeat(GROUP, member).await.unwrap();
+
+    store.fail_changes(None);
+    fixture.restart().await;
+    let rows = fixture.groups.fetch_offsets(GROUP, None, vec![fixture.offset(4, 0).key]).await.unwrap();
+    // It has the time of the group's last commit in the topic.
+    assert_eq!(rows, [fixture.offset(4, 0)]);
 }
 
 #[tokio::test]

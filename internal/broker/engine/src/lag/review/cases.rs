@@ -39,6 +39,7 @@ pub(super) enum LagExplanation {
     /// With the transactional id, if this broker coordinates it.
     Transaction(ProducerId, Option<Arc<str>>),
     NothingToRead,
+    NeverCommits,
 }
 
 #[derive(Default)]
@@ -54,11 +55,7 @@ impl Cases {
     }
 
     pub(super) fn add(&mut self, group: &str, topics: &[Judged]) {
-        let mut add = |cause: &Cause, case: Case, it: &Judged| {
-            let mut case = case.with_argument(group).naming(Named::Group(group.into()));
-            case.labels = vec![("group", shortened(group).into()), ("topic", it.topic.to_string())];
-            self.by_code.entry(cause.code).or_default().push(case.naming(Named::Topic(it.topic.to_string())));
-        };
+        let mut add = |cause: &Cause, case: Case, it: &Judged| self.push(cause, case, group, &it.topic);
         if let Some((risk, it)) = topics.iter().filter_map(|it| Some((it.risk?, it))).min_by_key(|it| it.0) {
             let detail = format!("unread records in topic {}: {}; {risk}", it.topic, it.shown_records());
             add(&RECORDS_AT_RISK, Case::new(group, &detail), it);
@@ -80,6 +77,17 @@ impl Cases {
         {
             add(&LAG_EXPLAINED, explanation.case(group, &it.topic), it);
         }
+    }
+
+    /// Explains the lag of a group that has only the offsets that the broker has given it.
+    pub(super) fn add_without_commits(&mut self, group: &str, topic: &str) {
+        self.push(&LAG_EXPLAINED, LagExplanation::NeverCommits.case(group, topic), group, topic);
+    }
+
+    fn push(&mut self, cause: &Cause, case: Case, group: &str, topic: &str) {
+        let mut case = case.with_argument(group).naming(Named::Group(group.into()));
+        case.labels = vec![("group", shortened(group).into()), ("topic", topic.into())];
+        self.by_code.entry(cause.code).or_default().push(case.naming(Named::Topic(topic.into())));
     }
 
     pub(super) fn publish(mut self, conditions: &Conditions) {
@@ -116,6 +124,9 @@ impl LagExplanation {
                 producer.0
             )),
             Self::NothingToRead => case(&"only markers, aborted records or deleted records remain"),
+            Self::NeverCommits => {
+                case(&"it has never committed, so its offsets do not show what it has read")
+            }
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
+use ottla_health::lag::LAG_MAX;
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{GroupKind, GroupListing, Log, StateStoreError};
 
@@ -29,6 +30,13 @@ pub(super) struct Fetches {
     pub(super) earlier: HashMap<GroupKey, Vec<FetchPosition>>,
     /// A client has got past such a position when it has fetched for this long without going back.
     pub(super) steady_time: Duration,
+}
+
+pub(super) struct GroupPositions {
+    /// Those of a topic follow each other.
+    pub(super) positions: Vec<GroupPosition>,
+    /// A topic in which a group that has never committed shows a lag that doctor would report.
+    pub(super) given_lag_in: Option<Arc<str>>,
 }
 
 /// The position of a group in a partition.
@@ -98,16 +106,16 @@ impl Members {
     }
 }
 
-/// The positions of a topic follow each other.
 pub(super) async fn read(
     broker: &Broker,
     settings: &GroupSettings,
     group: &GroupListing,
     fetches: &Fetches,
-) -> Result<Vec<GroupPosition>, StateStoreError> {
+) -> Result<GroupPositions, StateStoreError> {
+    let mut given_lag_in = None;
     let mut positions = match group.kind {
         Some(GroupKind::Share) => of_queue(broker, &group.id).await?,
-        _ => of_group(broker, group).await?,
+        _ => of_group(broker, group, &mut given_lag_in).await?,
     };
     let key = GroupKey::of(&group.id);
     if group.kind != Some(GroupKind::Share)
@@ -119,16 +127,28 @@ pub(super) async fn read(
         add_fetches(broker, &mut positions, members, key, fetches);
     }
     positions.retain(|it| !it.topic.is_internal && broker.ownership().leads(it.log()));
-    Ok(positions)
+    Ok(GroupPositions { positions, given_lag_in })
 }
 
-async fn of_group(broker: &Broker, group: &GroupListing) -> Result<Vec<GroupPosition>, StateStoreError> {
+async fn of_group(
+    broker: &Broker,
+    group: &GroupListing,
+    given_lag_in: &mut Option<Arc<str>>,
+) -> Result<Vec<GroupPosition>, StateStoreError> {
     let mut rows = offsets_of(broker.env(), &group.id).await?;
     let topics = broker.topics();
     let mut positions = Vec::new();
     rows.retain(|it| it.offset.0 >= 0);
     let store = broker.storage().groups();
     if has_never_committed(store, &group.id, &rows).await? {
+        let led = rows.iter().filter_map(|it| topics.with_id(it.key.topic)?.partition(it.key.partition.0));
+        let bounds = Vec::from_iter(led.filter(|log| broker.ownership().leads(log)).map(|log| log.bounds()));
+        // If the whole lag exceeds the limit, one broker has at least its share of that.
+        let share = LAG_MAX / broker.ownership().view().nodes.len().max(1) as i64;
+        let is_large = bounds.iter().map(|it| it.high_watermark.0).sum::<i64>() > share;
+        if is_large || bounds.iter().any(|it| it.log_start > Offset::ZERO) {
+            *given_lag_in = Some(rows[0].topic_name.clone());
+        }
         rows.clear();
     }
     for rows in rows.chunk_by(|one, other| one.key.topic == other.key.topic) {

@@ -157,7 +157,10 @@ impl<'a> Reviewer<'a> {
                 page.iter().map(|it| group_positions::read(broker, &self.settings, it, &fetches)),
             );
             for (group, positions) in page.iter().zip(join_all(reading).await) {
-                let positions = positions?;
+                let group_positions::GroupPositions { positions, given_lag_in } = positions?;
+                if let Some(topic) = given_lag_in {
+                    results.cases.add_without_commits(&group.id, &topic);
+                }
                 results.cost += TIME_PER_GROUP + TIME_PER_PARTITION * positions.len() as u32;
                 self.clear_late_starts(group, &facts).await?;
                 let is_spared = match &mut holds {
