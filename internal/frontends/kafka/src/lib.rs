@@ -10,7 +10,7 @@
 //! Modules:
 //! - `connection` reads and writes frames, within the limits of `memory` and `throttle`.
 //! - `session` and `sasl` authenticate, and `permissions` checks each request.
-//! - `fetch_session`, `share_session` and `missing_topics` remember consumers. `placement`, `zone` and `one_leader` tell clients where to go.
+//! - `fetch_session`, `share_session`, `missing_topics` and `waiting_consumers` remember consumers. `placement`, `zone` and `one_leader` tell clients where to go.
 //! - `errors` maps the engine's errors to Kafka's codes.
 
 mod audit;
@@ -41,6 +41,7 @@ mod session;
 mod share_session;
 mod subscription;
 mod throttle;
+mod waiting_consumers;
 mod zone;
 
 pub use connection::Patience;
