@@ -619,7 +619,8 @@ class ClusterServers:
     def __init__(self, database_port: int, bucket_port: int | None):
         self.database = f"postgres://ottla@127.0.0.1:{database_port}/postgres"
         self.endpoint = f"http://127.0.0.1:{bucket_port}" if bucket_port else None
-        self.flags, self.variables = [f"--cluster={self.database}"], {}
+        self.flags = [f"--cluster={self.database}"]
+        self.variables: dict[str, str] = {}
         if bucket_port:
             self.flags.append("--bucket=s3://ottla/fixture")
             self.variables.update(AWS_ENDPOINT_URL=self.endpoint, AWS_REGION="us-east-1")
