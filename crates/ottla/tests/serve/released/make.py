@@ -621,7 +621,7 @@ class ClusterServers:
         self.endpoint = f"http://127.0.0.1:{bucket_port}" if bucket_port else None
         self.flags = [f"--cluster={self.database}"]
         self.variables: dict[str, str] = {}
-        if bucket_port:
+        if self.endpoint:
             self.flags.append("--bucket=s3://ottla/fixture")
             self.variables.update(AWS_ENDPOINT_URL=self.endpoint, AWS_REGION="us-east-1")
             self.variables.update(AWS_ACCESS_KEY_ID=KEY, AWS_SECRET_ACCESS_KEY=SECRET)
