@@ -34,7 +34,7 @@ pub(crate) use self::{
     stopped::StoppedGroups,
 };
 
-/// What a broker knows about the requests with which consumers find their first offsets. These requests name no group.
+/// Watches the requests with which consumers find their first offsets. These requests name no group.
 pub struct ConsumerWatch {
     pub fetches: FetchWatch,
     pub resets: Arc<Resets>,

@@ -32,7 +32,7 @@ pub(crate) struct Note {
     pub(crate) resets_by_topic: bool,
 }
 
-/// The partitions whose requests a commit must look at.
+/// The partitions whose watches the coordinator must read before it answers a commit.
 pub(crate) struct Question {
     /// The partitions of the commit, and whether a member has committed beyond the noted end.
     pub(crate) committed: Vec<(OffsetKey, Note, bool)>,
@@ -84,7 +84,7 @@ impl NotedEnds {
         self.closed_topics.retain(|topic| is_read(*topic));
     }
 
-    /// Closes the partitions of a commit. Returns what to find out before the commit is answered.
+    /// Closes the partitions of a commit. Returns the partitions whose watches matter now.
     pub(crate) fn note_commit(&mut self, offsets: &[OffsetRow], is_of_member: bool) -> Option<Question> {
         if self.open.is_empty() {
             return None;
