@@ -142,6 +142,9 @@ fn run_again(seed: u64, variables: &[(&str, &str)]) -> Outcome {
     command.args(["--exact", &test_name(), "--include-ignored", "--nocapture", "--test-threads=2"]);
     command.env(RUN, format!("{seed:020}")).envs(variables.iter().copied()).stdin(Stdio::null());
     command.env(CALL, CALLS.get().to_string());
+    // Runs with the same seed draw the same names for temporary files. A collision would draw more random numbers, and change the run.
+    let temporary = tempfile::tempdir().expect("a directory");
+    command.env("TMPDIR", temporary.path());
     // SAFETY: between fork and exec, the closure only makes a system call.
     unsafe {
         command.pre_exec(|| {

@@ -204,7 +204,8 @@ fn the_size_counts_across_a_segment_and_the_unsorted_records() {
         busy.produce(20).await;
         let mut busy = busy.restart(&options()).await;
         busy.produce(40).await;
-        for (kept, start, segments) in [(55, 0, 1), (30, 30, 0)] {
+        // The segment has between 2 and 20 of the 60 batches.
+        for (kept, start, segments) in [(59, 0, 1), (30, 30, 0)] {
             busy.set_busy_logs(&keeping_batches(kept));
             sleep(SECOND).await;
             assert_eq!(
