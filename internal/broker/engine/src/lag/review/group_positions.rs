@@ -112,10 +112,11 @@ pub(super) async fn read(
     group: &GroupListing,
     fetches: &Fetches,
 ) -> Result<GroupPositions, StateStoreError> {
-    let mut given_lag_in = None;
-    let mut positions = match group.kind {
-        Some(GroupKind::Share) => of_queue(broker, &group.id).await?,
-        _ => of_group(broker, group, &mut given_lag_in).await?,
+    let GroupPositions { mut positions, given_lag_in } = match group.kind {
+        Some(GroupKind::Share) => {
+            GroupPositions { positions: of_queue(broker, &group.id).await?, given_lag_in: None }
+        }
+        _ => of_group(broker, group).await?,
     };
     let key = GroupKey::of(&group.id);
     if group.kind != Some(GroupKind::Share)
@@ -130,14 +131,11 @@ pub(super) async fn read(
     Ok(GroupPositions { positions, given_lag_in })
 }
 
-async fn of_group(
-    broker: &Broker,
-    group: &GroupListing,
-    given_lag_in: &mut Option<Arc<str>>,
-) -> Result<Vec<GroupPosition>, StateStoreError> {
+async fn of_group(broker: &Broker, group: &GroupListing) -> Result<GroupPositions, StateStoreError> {
     let mut rows = offsets_of(broker.env(), &group.id).await?;
     let topics = broker.topics();
     let mut positions = Vec::new();
+    let mut given_lag_in = None;
     rows.retain(|it| it.offset.0 >= 0);
     let store = broker.storage().groups();
     if has_never_committed(store, &group.id, &rows).await? {
@@ -147,7 +145,7 @@ async fn of_group(
         let share = LAG_MAX / broker.ownership().view().nodes.len().max(1) as i64;
         let is_large = bounds.iter().map(|it| it.high_watermark.0).sum::<i64>() > share;
         if is_large || bounds.iter().any(|it| it.log_start > Offset::ZERO) {
-            *given_lag_in = Some(rows[0].topic_name.clone());
+            given_lag_in = Some(rows[0].topic_name.clone());
         }
         rows.clear();
     }
@@ -172,7 +170,7 @@ async fn of_group(
     {
         broker.env().consumer_watch.outbox.add(&group.id, Notice::NewPartitions);
     }
-    Ok(positions)
+    Ok(GroupPositions { positions, given_lag_in })
 }
 
 async fn of_queue(broker: &Broker, group: &str) -> Result<Vec<GroupPosition>, StateStoreError> {
