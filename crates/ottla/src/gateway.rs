@@ -61,6 +61,9 @@ pub struct Flags {
     /// Let everyone who reaches the gateway over the network act with its credentials
     #[arg(long)]
     allow_anonymous: bool,
+    /// Take passwords and records from the network without TLS, although the cluster has TLS
+    #[arg(long)]
+    allow_clear_text: bool,
 }
 
 /// Runs the gateway until it gets SIGTERM or SIGINT.
@@ -123,12 +126,19 @@ fn configure(Single { flags, options }: &Single<Flags>) -> Result<Config, Failur
             "Listen on 127.0.0.1, or --set ssl.client.auth=required. Behind a firewall, add --allow-anonymous.",
         ));
     }
+    let has_tls = !flags.set.is_empty();
+    if is_open && links.encrypts && !links.logs_in && !has_tls && !flags.allow_clear_text {
+        let what =
+            format!("the cluster has TLS, but clients would send their passwords to {address} in clear text");
+        return Err(Failure::usage(what)
+            .hint("Add --set ssl.keystore.location=FILE for TLS, or --allow-clear-text to do without it."));
+    }
     if context.seeds.is_empty() || context.seeds.iter().any(|seed| flags.is_own(seed, address)) {
         return Err(Failure::usage("--bootstrap must name the cluster, not a port of the gateway"));
     }
     // Only the log shows the conditions of a gateway.
     let conditions = Conditions::new(Arc::new(SystemClock::new()));
-    let tls = (!flags.set.is_empty()).then(|| start_tls("gateway", &settings, &conditions)).transpose();
+    let tls = has_tls.then(|| start_tls("gateway", &settings, &conditions)).transpose();
     let tls = tls.map_err(|fault| Failure::usage(format!("{}: {}", fault.setting, fault.why)))?;
     if let Some(tls) = &tls {
         tokio::spawn(warn_of_expiry(tls.clone()));
@@ -234,6 +244,11 @@ mod tests {
             ("--listen 0.0.0.0:9492 LOGIN --set ssl.client.auth=required", ALLOWED),
             ("--listen 0.0.0.0:9492 LOGIN --allow-anonymous", ALLOWED),
             ("--listen 0.0.0.0:9492", ALLOWED),
+            ("--listen 0.0.0.0:9492 -X security.protocol=SSL", "in clear text"),
+            ("--listen 0.0.0.0:9492 -X security.protocol=SSL --allow-anonymous", "in clear text"),
+            ("--listen 0.0.0.0:9492 -X security.protocol=SSL --allow-clear-text", ALLOWED),
+            ("--listen 0.0.0.0:9492 -X security.protocol=SSL --set ssl.keystore.location=own.pem", ALLOWED),
+            ("-X security.protocol=SSL", ALLOWED),
             ("LOGIN", ALLOWED),
             ("--advertise gateway:65530", "no 16 ports"),
             ("--set sasl.enabled.mechanisms=PLAIN", "starts with ssl."),
