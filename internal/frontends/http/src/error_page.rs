@@ -72,7 +72,7 @@ fn unknown_host(name: &str) -> Reply {
 
 fn needs_tls(setting: &str) -> Reply {
     let body = format!(
-        "<p>Ottla is running. Your browser is on another machine, or outside the broker's container.</p>\
+        "<p>Ottla is running. Your browser is on another machine, behind a proxy, or outside the broker's container.</p>\
          <h2>On your own computer</h2>\
          <p>Start the broker again with this setting:</p>{}\
          <p>Unless a listener requires a login, everyone who can reach this port then has access. \

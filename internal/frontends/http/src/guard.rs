@@ -12,6 +12,10 @@ use hyper::{
 
 use crate::{peer::Peer, reply::Error};
 
+/// Proxies add these to the requests that they forward.
+const PROXY_HEADERS: [&str; 6] =
+    ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
+
 /// The requirements for clients on other machines (`http.security`).
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub enum RemoteAccess {
@@ -64,11 +68,11 @@ impl From<Refusal> for Error {
             ),
             Refusal::OtherOrigin => Self::forbidden("pages of other sites may not use this API"),
             Refusal::NeedsTls(setting) => Self::forbidden(format!(
-                "clients on other machines, or outside the container, need https and a user. \
+                "clients on other machines, behind a proxy or outside the container need https and a user. \
                  Set {setting}=password to do without TLS, or {setting}=none to do without both"
             )),
             Refusal::NeedsOnlyTls(setting) => Self::forbidden(format!(
-                "clients on other machines, or outside the container, need https; see {setting}"
+                "clients on other machines, behind a proxy or outside the container need https; see {setting}"
             )),
         }
     }
@@ -94,10 +98,15 @@ impl Access {
         if is_from_other_origin(&request.headers, host) && !is_link {
             return Err(Refusal::OtherOrigin);
         }
-        let remote = if source.is_loopback() { RemoteAccess::Open } else { own_rule.unwrap_or(self.remote) };
+        let is_local =
+            source.is_loopback() && !PROXY_HEADERS.iter().any(|it| request.headers.contains_key(*it));
+        // The connection from a proxy on this machine crosses no network.
+        let has_tls =
+            peer.has_tls.get() || (source.is_loopback() && reached_proxy_with_tls(&request.headers));
+        let remote = if is_local { RemoteAccess::Open } else { own_rule.unwrap_or(self.remote) };
         match remote {
-            RemoteAccess::Tls if !peer.has_tls.get() => Err(Refusal::NeedsTls(setting)),
-            RemoteAccess::Encrypted if !peer.has_tls.get() => Err(Refusal::NeedsOnlyTls(setting)),
+            RemoteAccess::Tls if !has_tls => Err(Refusal::NeedsTls(setting)),
+            RemoteAccess::Encrypted if !has_tls => Err(Refusal::NeedsOnlyTls(setting)),
             RemoteAccess::Tls | RemoteAccess::Password => Ok(true),
             RemoteAccess::Encrypted | RemoteAccess::Open => Ok(self.authenticates),
         }
@@ -128,6 +137,16 @@ pub(crate) fn host_name(host: &str) -> Option<String> {
 /// Whether `User-Agent` begins as that of every common browser does.
 pub(crate) fn names_browser(headers: &HeaderMap) -> bool {
     header(headers, "user-agent").is_some_and(|it| it.starts_with("Mozilla/"))
+}
+
+/// Whether a proxy says that its client has used https. With several proxies, the first entry is that of the client.
+fn reached_proxy_with_tls(headers: &HeaderMap) -> bool {
+    let first = |name| header(headers, name)?.split(',').next();
+    let standard = || {
+        let mut pairs = first("forwarded")?.split(';').filter_map(|it| it.trim().split_once('='));
+        Some(pairs.find(|(name, _)| name.eq_ignore_ascii_case("proto"))?.1.trim_matches('"'))
+    };
+    first("x-forwarded-proto").or_else(standard).is_some_and(|it| it.trim().eq_ignore_ascii_case("https"))
 }
 
 /// Programs other than browsers send neither header.
@@ -227,6 +246,28 @@ mod tests {
             let outcome =
                 access.admit(&request("/subjects", &[("host", host), header]), &peer(source, Port::Registry));
             assert_eq!(outcome.is_ok(), expected, "{host} from {source} with {header:?}");
+        }
+    }
+
+    #[test]
+    fn a_forwarded_request_is_not_local() {
+        let admit = |remote, source, header| {
+            let request = request("/api/v1/topics", &[("host", "localhost"), header]);
+            Access { remote, ..Access::default() }.admit(&request, &peer(source, Port::Main)).ok()
+        };
+        for (header, needs_user) in [
+            (("x-forwarded-for", NEIGHBOUR), None),
+            (("x-real-ip", NEIGHBOUR), None),
+            (("via", "1.1 proxy"), None),
+            (("x-forwarded-proto", "http, https"), None),
+            (("forwarded", "for=192.0.2.2;proto=http, proto=https"), None),
+            (("x-forwarded-proto", "https"), Some(true)),
+            (("forwarded", "for=192.0.2.2;Proto=\"https\""), Some(true)),
+        ] {
+            assert_eq!(admit(Tls, "127.0.0.1", header), needs_user, "{header:?}");
+            assert_eq!(admit(Tls, NEIGHBOUR, header), None, "{header:?}");
+            assert_eq!(admit(Password, "127.0.0.1", header), Some(true), "{header:?}");
+            assert_eq!(admit(Open, "127.0.0.1", header), Some(false), "{header:?}");
         }
     }
 
