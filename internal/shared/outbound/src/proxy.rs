@@ -1,4 +1,4 @@
-//! The usual variables for proxies. Only an `http://` proxy is used, and a failing one is never bypassed.
+//! The usual variables for proxies. A proxy speaks HTTP, HTTPS or SOCKS, and a failing one is never bypassed.
 
 use std::{fmt, net::IpAddr, sync::Arc};
 
@@ -45,8 +45,7 @@ impl Proxies {
 
     /// Whether the requests for a URL go through a proxy.
     pub fn applies_to(&self, url: &Url) -> bool {
-        let proxy = url.as_str().parse().ok().and_then(|uri| self.matcher.intercept(&uri));
-        proxy.is_some_and(|it| it.uri().scheme_str() == Some("http"))
+        url.as_str().parse().is_ok_and(|uri| self.matcher.intercept(&uri).is_some())
             && !url.host_str().is_some_and(is_local)
             && self.direct.iter().all(|it| it.origin() != url.origin())
     }

@@ -115,7 +115,7 @@ fn the_variables_decide_which_servers_get_the_proxy() {
     let proxies = Proxies::new(&variables, &[]).except(["http://tokens.test:81/a"].into_iter());
     for (url, expected) in [
         ("http://outside.test/a", true),
-        ("https://outside.test/a", false),
+        ("https://outside.test/a", true),
         ("http://a.inside.test", false),
         ("http://tokens.test:81/b", false),
         ("http://tokens.test/a", true),
@@ -125,6 +125,25 @@ fn the_variables_decide_which_servers_get_the_proxy() {
         ("http://[::1]:9000", false),
     ] {
         assert_eq!(proxies.applies_to(&url.parse().unwrap()), expected, "{url}");
+    }
+}
+
+#[test]
+fn a_proxy_of_each_kind_gets_the_connection() {
+    // The first byte of a request in that protocol.
+    for (scheme, expected) in [("http", b'C'), ("https", 22), ("socks5h", 5), ("socks4a", 4)] {
+        let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
+        let variables = [("ALL_PROXY".into(), format!("{scheme}://{}", proxy.local_addr().unwrap()))];
+        let first_byte = thread::spawn(move || {
+            let mut byte = [0];
+            proxy.accept().unwrap().0.read_exact(&mut byte).unwrap();
+            byte[0]
+        });
+        let client = HttpClient::new(Vec::new(), Duration::from_secs(30), 4)
+            .with_proxies(Proxies::new(&variables, &[]));
+        let error = client.get("https://server.test/", "*/*", None).unwrap_err().to_string();
+        assert!(error.starts_with("through the proxy: "), "{error}");
+        assert_eq!(first_byte.join().unwrap(), expected, "{scheme}");
     }
 }
 
