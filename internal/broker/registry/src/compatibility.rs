@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ottla_schema::{Definition, Direction, Steps, TooCostly};
+use ottla_schema::{Definition, Difference, Direction, Steps, TooCostly};
 
 use crate::{
     Error, Registry,
@@ -53,7 +53,21 @@ impl Level {
     }
 
     fn compare(self, new: &Definition, old: &Definition, is_lenient: bool) -> Comparison {
-        let differences = if is_lenient { Definition::lenient_differences } else { Definition::differences };
+        if is_lenient {
+            return self.find(Definition::lenient_differences, new, old);
+        }
+        let (reasons, used) = self.find(Definition::differences, new, old)?;
+        if !reasons.is_empty() {
+            return Ok((reasons, used));
+        }
+        let (reasons, more) = self.find(Definition::wrong_values, new, old)?;
+        Ok((
+            reasons.into_iter().map(|it| it + ". The policy LENIENT allows this change").collect(),
+            used + more,
+        ))
+    }
+
+    fn find(self, differences: Search, new: &Definition, old: &Definition) -> Comparison {
         let mut reasons = Vec::new();
         let mut used = 0;
         for direction in self.directions {
@@ -69,6 +83,8 @@ impl Level {
     }
 }
 
+/// Finds differences between a new schema and an old one.
+type Search = fn(&Definition, &Definition, Direction, &mut Steps) -> Result<Vec<Difference>, TooCostly>;
 /// The differences, and the steps that it took to find them.
 type Comparison = Result<(Vec<String>, u64), TooCostly>;
 

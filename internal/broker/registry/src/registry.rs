@@ -186,6 +186,14 @@ impl Registry {
         Ok(self.texts.insert(key, schema, bytes))
     }
 
+    /// The rules that clients run with a schema.
+    ///
+    /// # Errors
+    /// The schema is missing, or cannot be read.
+    pub async fn rule_set(&self, id: i32) -> Result<Option<serde_json::Value>, Error> {
+        Ok(self.schema(id).await?.rule_set.clone())
+    }
+
     /// Plans and commits a change that needs only the index.
     pub(crate) async fn change(
         self: &Arc<Self>,

@@ -59,8 +59,8 @@ scenario("a message leads to its schema, its subject and the differences between
 });
 
 scenario("a version warns of a risky change", async (user) => {
-  for (const logicalType of ["timestamp-millis", "timestamp-micros"]) {
-    await register("times", order({ name: "at", type: { type: "long", logicalType } }));
+  for (const type of ["long", { type: "long", logicalType: "timestamp-millis" }]) {
+    await register("times", order({ name: "at", type }));
   }
   await user.opens("schemas");
   await user.fills({ "Search subjects": "times" });

@@ -147,7 +147,7 @@ impl Definition {
         }
     }
 
-    /// The same under the policy `LENIENT`, which only JSON Schema has.
+    /// The same under the policy `LENIENT`. The result differs only for JSON Schema.
     ///
     /// # Errors
     /// The steps are spent.
@@ -160,6 +160,23 @@ impl Definition {
         match (&self.0, &old.0) {
             (Parsed::Json(new), Parsed::Json(old)) => new.lenient_differences(old, direction, steps),
             _ => self.differences(old, direction, steps),
+        }
+    }
+
+    /// Up to 20 changes from `old` that the format allows, but after which a reader gets another value than was written.
+    ///
+    /// # Errors
+    /// The steps are spent.
+    pub fn wrong_values(
+        &self,
+        old: &Self,
+        direction: Direction,
+        steps: &mut Steps,
+    ) -> Result<Vec<Difference>, TooCostly> {
+        match (&self.0, &old.0) {
+            (Parsed::Avro(new), Parsed::Avro(old)) => new.wrong_values(old, steps),
+            (Parsed::Protobuf(new), Parsed::Protobuf(old)) => new.wrong_values(old, direction, steps),
+            _ => Ok(Vec::new()),
         }
     }
 

@@ -58,7 +58,7 @@ pub use http::{Http, Options, path_segment};
 pub use protobuf::ProtobufChoice;
 pub use references::{Reference, ReferenceWalk};
 pub use shared::SharedRegistry;
-pub use writer::Writer;
+pub use writer::{Writer, check_not_encrypted};
 
 use crate::{cache::Cache, fetched::Schema, http::now};
 

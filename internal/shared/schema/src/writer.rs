@@ -66,6 +66,24 @@ impl Writer {
     }
 }
 
+/// Call it with the `ruleSet` of a version before you write with that version.
+///
+/// # Errors
+/// A rule encrypts a field or the payload. A [`Writer`] runs no rules, so it would store that data in clear text.
+pub fn check_not_encrypted(subject: &str, rule_set: Option<&Value>) -> Result<(), String> {
+    let lists = rule_set.and_then(Value::as_object).into_iter().flat_map(|it| it.values());
+    let encrypts = |rule: &Value| {
+        rule["type"].as_str().is_some_and(|it| it.to_uppercase().starts_with("ENCRYPT"))
+            && rule["disabled"] != true
+    };
+    if lists.filter_map(Value::as_array).flatten().any(encrypts) {
+        return Err(format!(
+            "the schema of {subject} has a rule that encrypts data, and Ottla cannot run it; produce with a serializer that can"
+        ));
+    }
+    Ok(())
+}
+
 /// The memory of the parsed objects and arrays. The JSON may be inside up to `strings_max` strings. This allocates nothing.
 fn tree_memory(mut json: &mut dyn Iterator<Item = u8>, strings_max: usize) -> usize {
     let of_byte = |marked| match marked {

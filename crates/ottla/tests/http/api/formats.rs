@@ -136,6 +136,28 @@ fn an_earlier_schema_becomes_the_latest_only_with_consent_and_if_it_is_compatibl
 }
 
 #[test]
+fn a_schema_that_encrypts_data_encodes_no_record() {
+    let (web, shell) = start();
+    create(&web, "t", 1, json!({}));
+    for (subject, list, kind, is_disabled) in [
+        ("field", "domainRules", "ENCRYPT", false),
+        ("payload", "encodingRules", "ENCRYPT_PAYLOAD", false),
+        ("disabled", "domainRules", "ENCRYPT", true),
+    ] {
+        let rules = json!({list: [{"name": "hide", "type": kind, "disabled": is_disabled}]});
+        let schema = json!({"schema": r#""string""#, "ruleSet": rules});
+        assert_eq!(web.call("POST", &format!("/registry/subjects/{subject}/versions"), &schema).0, 200);
+        let records = json!({"records": [{"value": {"json": "secret", "subject": subject}}]});
+        let (status, answer) = web.call("POST", &format!("{TOPICS}/t/records"), &records);
+        assert_eq!(status, if is_disabled { 200 } else { 400 }, "{answer}");
+        let refusal = format!("ottla: the schema of {subject} has a rule that encrypts data[..]\n[exit 1]");
+        let command = format!(r#"echo '"secret"' | ottla produce t -q --schema={subject}"#);
+        shell.check(&command, if is_disabled { "" } else { &refusal });
+    }
+    assert_eq!(stored(&web, "t").len(), 2);
+}
+
+#[test]
 fn all_spellings_of_a_json_key_are_one_key() {
     let web = Web::start(&[]);
     create(&web, "t", 16, json!({}));

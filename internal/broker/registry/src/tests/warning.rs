@@ -9,6 +9,10 @@ fn with_field(field: Value) -> Value {
     json!({ "schema": json!({"type": "record", "name": "R", "fields": [field]}).to_string() })
 }
 
+fn time(unit: &str) -> Value {
+    json!({"type": "long", "logicalType": format!("timestamp-{unit}")})
+}
+
 #[track_caller]
 fn assert_warns(answer: &Value, part: &str) {
     assert!(answer["warnings"][0].as_str().is_some_and(|it| it.contains(part)), "{answer}");
@@ -37,8 +41,7 @@ fn a_flaw_stops_only_a_schema_that_is_new_to_the_registry() {
 #[test]
 fn a_risky_change_has_a_warning_before_and_after_its_registration() {
     let api = Api::new();
-    let [old, new] = ["timestamp-millis", "timestamp-micros"]
-        .map(|it| with_field(json!({"type": {"type": "long", "logicalType": it}})));
+    let [old, new] = [json!("long"), time("millis")].map(|it| with_field(json!({"type": it})));
     api.add("s", &old).unwrap();
     for route in [
         "POST /compatibility/subjects/s/versions",
@@ -50,6 +53,34 @@ fn a_risky_change_has_a_warning_before_and_after_its_registration() {
         assert_eq!(api.send(route, &new).get("warnings"), None);
     }
     assert_eq!(api.ask("GET /subjects/s/versions/1?warnings=true").get("warnings"), None);
+}
+
+#[test]
+fn only_the_lenient_policy_allows_a_change_after_which_readers_get_wrong_values() {
+    let avro = |of: Value| with_field(json!({"type": of}));
+    let decimal = |precision: u32, scale: u32| {
+        avro(json!({"type": "bytes", "logicalType": "decimal", "precision": precision, "scale": scale}))
+    };
+    let protobuf = |of: &str| json!({"schemaType": "PROTOBUF", "schema": format!("syntax = \"proto3\"; message M {{ {of} a = 1; }}")});
+    for (level, old, new, is_refused) in [
+        ("BACKWARD", decimal(9, 2), decimal(9, 4), true),
+        ("FORWARD", decimal(9, 2), decimal(9, 4), true),
+        ("FULL", decimal(9, 2), decimal(12, 2), false),
+        ("BACKWARD", avro(time("millis")), avro(json!(["null", time("micros")])), true),
+        ("FULL", avro(json!("long")), avro(time("millis")), false),
+        ("BACKWARD", protobuf("int64"), protobuf("int32"), true),
+        ("BACKWARD", protobuf("repeated string"), protobuf("string"), true),
+        ("BACKWARD", protobuf("int32"), protobuf("int64"), false),
+        ("FORWARD", protobuf("int32"), protobuf("int64"), true),
+        ("FORWARD", protobuf("int64"), protobuf("int32"), false),
+    ] {
+        let api = Api::new();
+        api.set("/config", "compatibility", level);
+        api.add("s", &old).unwrap();
+        assert_eq!(api.add("s", &new).err(), is_refused.then_some(409), "{level}: {old} to {new}");
+        api.set("/config", "compatibilityPolicy", "LENIENT");
+        assert_eq!(api.add("s", &new), Ok((2, 2)), "{level}: {old} to {new}");
+    }
 }
 
 #[test]

@@ -21,6 +21,14 @@ pub(super) enum Search {
     Incompatible(Direction),
     /// The new schema is the reader.
     LogicalTypes,
+    /// Those of these changes that give a stored number another meaning.
+    WrongValues,
+}
+
+impl Search {
+    fn is_for_logical_types(self) -> bool {
+        !matches!(self, Self::Incompatible(_))
+    }
 }
 
 pub(super) fn differences(
@@ -163,7 +171,7 @@ impl<'a> Comparison<'a> {
                 let name = named.name.as_str();
                 let found = [by_name.get(&(kind, split_name(name).1)), by_alias.get(&(kind, name))];
                 let mut candidates: Vec<_> = found.into_iter().flatten().flatten().copied().collect();
-                if self.search == Search::LogicalTypes {
+                if self.search.is_for_logical_types() {
                     self.steps.take(candidates.len() as u64)?;
                     let Some(&best) = candidates.iter().min_by_key(|&&it| self.reader.named[it].name != name)
                     else {
@@ -175,7 +183,7 @@ impl<'a> Comparison<'a> {
                 continue;
             }
             // A union has at most ten branches without a name, so this search is not quadratic.
-            let both_ways = self.search == Search::LogicalTypes;
+            let both_ways = self.search.is_for_logical_types();
             let matching = read
                 .branches()
                 .iter()
@@ -201,10 +209,11 @@ impl<'a> Comparison<'a> {
         read: &'a Type,
         written: &'a Type,
     ) -> Result<(), TooCostly> {
-        if read.logical().keeps_values_of(written.logical()) {
-            return Ok(());
-        }
-        self.conflict(location, Conflict::Logical { read, written })
+        let is_found = match self.search {
+            Search::WrongValues => read.logical().contradicts(written.logical()),
+            _ => !read.logical().keeps_values_of(written.logical()),
+        };
+        if is_found { self.conflict(location, Conflict::Logical { read, written }) } else { Ok(()) }
     }
 
     fn require_one(
@@ -233,7 +242,7 @@ impl<'a> Comparison<'a> {
     }
 
     fn conflict(&mut self, location: Location<'a>, conflict: Conflict<'a>) -> Result<(), TooCostly> {
-        if matches!(conflict, Conflict::Logical { .. }) != (self.search == Search::LogicalTypes) {
+        if matches!(conflict, Conflict::Logical { .. }) != self.search.is_for_logical_types() {
             return Ok(());
         }
         self.conditions.push(Condition { location, candidates_left: 0, cause: Cause::Conflict(conflict) });

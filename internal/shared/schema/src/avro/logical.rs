@@ -92,6 +92,15 @@ impl Logical {
         }
     }
 
+    /// Whether both give a stored number a meaning, and the meanings differ.
+    pub fn contradicts(self, other: Self) -> bool {
+        match (self, other) {
+            (Self::None, _) | (_, Self::None) => false,
+            (Self::Decimal { scale, .. }, Self::Decimal { scale: other_scale, .. }) => scale != other_scale,
+            _ => self != other,
+        }
+    }
+
     pub fn name(self) -> String {
         let time = |kind: &str, units: i64| match units {
             1000 => format!("{kind}-millis"),

@@ -97,6 +97,10 @@ impl Definition {
         compare::differences(&self.schema, &old.schema, Search::Incompatible(direction), steps)
     }
 
+    pub fn wrong_values(&self, old: &Self, steps: &mut Steps) -> Result<Vec<Difference>, TooCostly> {
+        compare::differences(&self.schema, &old.schema, Search::WrongValues, steps)
+    }
+
     pub fn risks(&self, old: &Self, steps: &mut Steps) -> Result<Vec<Difference>, TooCostly> {
         compare::differences(&self.schema, &old.schema, Search::LogicalTypes, steps)
     }

@@ -31,7 +31,17 @@ impl Definition {
     }
 
     pub fn risks(&self, old: &Self, steps: &mut Steps) -> Result<Vec<Difference>, TooCostly> {
-        Ok(self.compare(old, Direction::Backward, steps)?.risks)
+        let Comparison { wrong_values, renamed, .. } = self.compare(old, Direction::Backward, steps)?;
+        Ok(wrong_values.into_iter().chain(renamed).take(DIFFERENCES_MAX).collect())
+    }
+
+    pub fn wrong_values(
+        &self,
+        old: &Self,
+        direction: Direction,
+        steps: &mut Steps,
+    ) -> Result<Vec<Difference>, TooCostly> {
+        Ok(self.compare(old, direction, steps)?.wrong_values)
     }
 
     fn compare<'a>(
@@ -44,8 +54,15 @@ impl Definition {
             Direction::Backward => (&self.schema, &old.schema, ("new", "old")),
             Direction::Forward => (&old.schema, &self.schema, ("old", "new")),
         };
-        let mut comparison =
-            Comparison { reader, writer, ages, pending: Vec::new(), found: Vec::new(), risks: Vec::new() };
+        let mut comparison = Comparison {
+            reader,
+            writer,
+            ages,
+            pending: Vec::new(),
+            found: Vec::new(),
+            wrong_values: Vec::new(),
+            renamed: Vec::new(),
+        };
         for written in writer.own_messages() {
             steps.take(1)?;
             match reader.message(&written.name).filter(|it| reader.file_of(&it.name) == Some(0)) {
@@ -84,8 +101,10 @@ struct Comparison<'a> {
     ages: (&'static str, &'static str),
     pending: Vec<(&'a Message, &'a Message)>,
     found: Vec<Difference>,
-    /// Compatible changes after which the reader may get another value.
-    risks: Vec<Difference>,
+    /// The fields in which the reader can get another value than the writer has written.
+    wrong_values: Vec<Difference>,
+    /// The fields with another name in a message that has changed its package.
+    renamed: Vec<Difference>,
 }
 
 impl Comparison<'_> {
@@ -112,12 +131,11 @@ impl Comparison<'_> {
                     field,
                     format!("only the {writer} schema repeats this number; use a new field number"),
                 );
-            } else if self.risks.len() < DIFFERENCES_MAX
-                && let Some(risk) = risk(field, other, read.name != written.name)
-            {
-                let path = format!("{}.{}", read.name, field.name);
-                self.risks
-                    .push(Difference { path, reason: format!("{risk}; a new field number avoids that") });
+            } else if let Some(loss) = lost_values(field, other, writer) {
+                note(&mut self.wrong_values, read, field, format!("{loss}; {NEW_NUMBER}"));
+            } else if read.name != written.name && field.name != other.name {
+                let risk = format!("it gets the values of {} from a message of another package", other.name);
+                note(&mut self.renamed, read, field, format!("{risk}; {NEW_NUMBER}"));
             }
         }
         for field in written.fields.iter().filter(|it| it.is_required && read.numbered(it.number).is_none()) {
@@ -178,19 +196,24 @@ impl Comparison<'_> {
     }
 
     fn report(&mut self, message: &Message, field: &Field, reason: String) {
-        if self.found.len() < DIFFERENCES_MAX {
-            self.found.push(Difference { path: format!("{}.{}", message.name, field.name), reason });
-        }
+        note(&mut self.found, message, field, reason);
+    }
+}
+
+fn note(list: &mut Vec<Difference>, message: &Message, field: &Field, reason: String) {
+    if list.len() < DIFFERENCES_MAX {
+        list.push(Difference { path: format!("{}.{}", message.name, field.name), reason });
     }
 }
 
 const KEEP_REQUIRED: &str = "keep the required fields, and make new fields optional";
 const KEEP_ONEOF: &str = "leave the members of a oneof as they were";
+const NEW_NUMBER: &str = "a new field number avoids that";
 
-/// Takes compatible fields. `has_moved` says that their message has changed its package.
-fn risk(new: &Field, old: &Field, has_moved: bool) -> Option<String> {
+/// Takes fields with the same encoding. `writer` is "old" or "new".
+fn lost_values(read: &Field, written: &Field, writer: &str) -> Option<String> {
     // An enum has the values of an `int32`. Two messages count as equal here.
-    let [from, to] = [old, new].map(|it| if let Kind::Scalar(of) = it.kind { of } else { Type::Int32 });
+    let [from, to] = [written, read].map(|it| if let Kind::Scalar(of) = it.kind { of } else { Type::Int32 });
     let is_wider = matches!(
         (from, to),
         (Type::Bool, _)
@@ -200,11 +223,10 @@ fn risk(new: &Field, old: &Field, has_moved: bool) -> Option<String> {
             | (Type::String, Type::Bytes)
     );
     if from != to && !is_wider {
-        Some(format!("{} cannot hold every value of the old type {}", new.type_name(), old.type_name()))
-    } else if old.is_repeated && !new.is_repeated {
-        Some("it was a list, so readers get one value for all items of an old record".into())
-    } else if has_moved && new.name != old.name {
-        Some(format!("it gets the values of {} from a message of another package", old.name))
+        let [ours, theirs] = [read, written].map(Field::type_name);
+        Some(format!("{ours} cannot hold every value of the {writer} type {theirs}"))
+    } else if written.is_repeated && !read.is_repeated {
+        Some(format!("it is a list only in the {writer} schema, so readers get one value for all items"))
     } else {
         None
     }

@@ -246,7 +246,7 @@ fn a_compatible_change_that_loses_values_is_a_risk() {
         ("int64", "int32", "M.a: int32 cannot hold"),
         ("int32", "uint64", "M.a: uint64 cannot hold"),
         ("bytes", "string", "M.a: string cannot hold"),
-        ("repeated string", "string", "M.a: it was a list"),
+        ("repeated string", "string", "M.a: it is a list only in the old schema"),
     ] {
         let [old, new] = [old, new].map(|it| parse(&message(&format!("{it} a = 1;"))));
         check_lines(&new.risks(&old, &mut Steps::default()).unwrap(), expected);

@@ -1,7 +1,7 @@
 //! `--schema` and `--key-schema`: turns JSON into Avro, Protobuf or checked JSON, with the schema's id in front.
 
 use ottla_client::{Admin, Record};
-use ottla_schema::{Http, Part, Writer};
+use ottla_schema::{Http, Part, Writer, check_not_encrypted};
 
 use crate::{
     context::Context,
@@ -65,6 +65,7 @@ impl Flags {
                 Failure::new(Exit::NotFound, format!("the subject {subject} has no {missing}"))
                     .hint("`ottla schema list` lists the broker's subjects, and `ottla schema add` adds one.")
             })?;
+            check_not_encrypted(&subject, found.schema.rule_set.as_ref()).map_err(Failure::other)?;
             let definition = registry::definition(&*registry, &found.schema)?
                 .map_err(|why| Failure::other(format!("cannot use schema {}: {why}", found.id)))?;
             let version = found.number;

@@ -36,7 +36,7 @@ pub struct Flags {
     /// The rules for new versions
     #[arg(long, alias = "compatibility", value_parser = LEVELS, ignore_case = true)]
     level: Option<String>,
-    /// LENIENT lets an open object of a JSON Schema gain optional properties
+    /// LENIENT lets an open object of a JSON Schema gain optional properties. In Avro and Protobuf, it allows changes after which readers get wrong values
     #[arg(long, value_parser = ["STRICT", "LENIENT"], ignore_case = true)]
     policy: Option<String>,
     /// The changes that are allowed

@@ -10,7 +10,7 @@ use ottla_engine::{
     records::schemas::RegistryUser,
     registry::{self, Version, find_version},
 };
-use ottla_schema::{Part, Writer};
+use ottla_schema::{Part, Writer, check_not_encrypted};
 use serde_json::value::RawValue;
 use tokio::runtime::Handle;
 
@@ -95,6 +95,9 @@ impl<'a> Encoder<'a> {
             }
             let subject = choice.1.clone().unwrap_or_else(|| part.subject(topic));
             let Version { id, number: version, .. } = self.find(user, &subject, data.version)?;
+            let rule_set =
+                Handle::current().block_on(self.broker.registry().rule_set(id)).map_err(refusal)?;
+            check_not_encrypted(&subject, rule_set.as_ref()).map_err(Error::invalid)?;
             let definition =
                 Handle::current().block_on(self.broker.registry().definition(id)).map_err(refusal)?;
             let bytes = definition.memory();
