@@ -81,7 +81,7 @@ pub fn run(command: &Command, data: &Path, format: Format) -> ExitCode {
                 Command::Remove { name, .. } => remove(name, data).await,
                 Command::List => list(data).await,
                 Command::Disconnect { .. } => Err(UserError::NotRunning),
-                Command::Lock { .. } => Err(UserError::NeedsBroker),
+                Command::Lock { .. } | Command::Unlock { .. } => Err(UserError::NeedsBroker),
             }
         })
     });

@@ -59,6 +59,16 @@ fn a_program_reaches_a_secured_broker_with_its_printed_configuration() {
            grep -o 'password=.*' odd; ottla consume orders -n 1 -F odd"#,
         "password=\"\\u00e9\\\\\"\\\\\\\\x\";\ntea",
     );
+    for kind in ["sarama", "franz-go"] {
+        shell.check(
+            &format!(
+                r#"ottla user add till --client-config {kind} --yes >kafka.go 2>err
+                password=$(sed -n 's/.*KAFKA_PASSWORD with //p' err); grep -cF -e "$password" kafka.go
+                grep -c 'Getenv("KAFKA_PASSWORD")' kafka.go; ottla consume orders -n 1 -F kcat -X "sasl.password=$password""#
+            ),
+            "0\n1\ntea",
+        );
+    }
     shell.check("grep '^#' java", "# Certificates in PEM need Kafka's client 2.7 or later.");
     for (arguments, fault) in [
         ("'*' -t orders", "in a permission, the name * stands for all users"),

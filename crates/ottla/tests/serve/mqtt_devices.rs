@@ -102,7 +102,7 @@ fn the_calls_need_permissions_and_can_end_a_users_connections_in_every_protocol(
 }
 
 #[test]
-fn a_locked_user_loses_its_connections_and_all_permissions_until_the_denies_are_removed() {
+fn a_locked_user_loses_its_connections_and_all_permissions_until_it_is_unlocked() {
     let args = "--listen PLAINTEXT://127.0.0.1:0 --mqtt SASL_PLAINTEXT://127.0.0.1:0 --set super.users=User:ANONYMOUS";
     let web = Web::start_in(dir(), &Vec::from_iter(args.split(' ')));
     let shell = Shell::new(web.broker.addresses[0]);
@@ -118,13 +118,27 @@ fn a_locked_user_loses_its_connections_and_all_permissions_until_the_denies_are_
     shell.check("ottla user lock ann --yes", "Locked out ann.\n");
     assert_eq!(device.receive(), Got::Disconnect(0x87));
     assert_eq!(connect().try_publish(&message), 0x87);
-    shell.check("ottla acl remove --user ann --deny --yes >/dev/null 2>&1", "");
+    shell.check("ottla user unlock ann", "Unlocked ann.\n");
     assert_eq!(connect().try_publish(&message), 0);
     shell.check(
         "ottla user lock CN=device,O=shop --yes",
         "warning: no password, permission or connection had the name CN=device,O=shop, [..]\nLocked out CN=device,O=shop.\n",
     );
     shell.check("ottla user lock ANONYMOUS --yes 2>&1 | grep -c 'is a super user' || true", "1\n");
+}
+
+#[test]
+fn the_end_of_a_lock_keeps_the_earlier_denies() {
+    let args = "--listen PLAINTEXT://127.0.0.1:0 --mqtt SASL_PLAINTEXT://127.0.0.1:0 --set super.users=User:ANONYMOUS";
+    let web = Web::start_in(dir(), &Vec::from_iter(args.split(' ')));
+    Shell::new(web.broker.addresses[0]).check(
+        "deny() { ottla acl add --user ann --deny \"$@\" >out 2>&1 || cat out; }
+        deny --operation read --topic payroll; deny --operation all --transactional-id '*'
+        ottla user unlock ann 2>&1 | head -1
+        for command in 'lock --yes' 'lock --yes' unlock; do ottla user $command ann; done
+        ottla acl list -o plain 2>err | grep -Eo 'payroll|all|write|describe|two-phase-commit' | sort | xargs",
+        "ottla: ann is not locked\nLocked out ann.\nLocked out ann.\nUnlocked ann.\ndescribe payroll two-phase-commit write",
+    );
 }
 
 #[test]

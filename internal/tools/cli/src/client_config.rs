@@ -13,6 +13,8 @@ use crate::{
     operator,
 };
 
+/// Source code goes into repositories, so a file of Go takes the password from this variable.
+pub(crate) const PASSWORD_VARIABLE: &str = "KAFKA_PASSWORD";
 const PEM_FILE_HINT: &str = "Name a PEM file with the broker's authority: -X ssl.ca.location=FILE.";
 
 /// The kinds of program.
@@ -22,10 +24,19 @@ pub enum ClientKind {
     Java,
     /// Properties for kcat, and for Confluent's clients for Python, Go, .NET and JavaScript
     Librdkafka,
-    /// A file of Go
+    /// A file of Go for sarama. It reads the password from KAFKA_PASSWORD
     Sarama,
+    /// The same for franz-go
+    FranzGo,
     /// Options for mosquitto_pub and mosquitto_sub, with the values that any MQTT client needs
     Mqtt,
+}
+
+impl ClientKind {
+    /// Whether the configuration leaves the password to [`PASSWORD_VARIABLE`].
+    pub(crate) fn is_source_code(self) -> bool {
+        matches!(self, Self::Sarama | Self::FranzGo)
+    }
 }
 
 /// All parts of a configuration except the user.
@@ -84,7 +95,8 @@ impl ClientConfig {
         let lines = match self.kind {
             ClientKind::Java => self.java(user, password),
             ClientKind::Librdkafka => self.librdkafka(user, password),
-            ClientKind::Sarama => self.sarama(user, password),
+            ClientKind::Sarama => self.sarama(user),
+            ClientKind::FranzGo => self.franz_go(user),
             ClientKind::Mqtt => self.mqtt(user, password),
         };
         lines.join("\n") + "\n"
@@ -129,22 +141,55 @@ impl ClientConfig {
         lines
     }
 
-    fn sarama(&self, user: &str, password: &str) -> Vec<String> {
-        // A string of JSON is also a string of Go.
-        let string = |text: &str| serde_json::Value::from(text).to_string();
-        let hash = self.mechanism.strip_prefix("SCRAM-").map(|it| it.replace('-', ""));
+    /// The start of a file of Go that imports these modules.
+    fn go_header(&self, modules: &[&str]) -> Vec<String> {
         let mut lines = vec!["package main\n\nimport (".to_owned()];
-        lines.extend(self.authorities.as_ref().map(|_| "\t\"crypto/tls\"\n\t\"crypto/x509\"\n".into()));
-        lines.push("\t\"github.com/IBM/sarama\"".into());
-        lines.extend(hash.as_ref().map(|_| "\t\"github.com/xdg-go/scram\"".into()));
-        let brokers = Vec::from_iter(self.addresses.iter().map(|it| string(it))).join(", ");
+        lines.extend(self.authorities.as_ref().map(|_| "\t\"crypto/tls\"\n\t\"crypto/x509\"".into()));
+        lines.push("\t\"os\"\n".into());
+        lines.extend(modules.iter().map(|it| format!("\t\"github.com/{it}\"")));
+        let brokers = Vec::from_iter(self.addresses.iter().map(|it| go_string(it))).join(", ");
+        lines.push(format!(")\n\nvar kafkaBrokers = []string{{{brokers}}}\n"));
+        lines
+    }
+
+    fn franz_go(&self, user: &str) -> Vec<String> {
+        let (package, method) = match &*self.mechanism {
+            "PLAIN" => ("plain", "AsMechanism"),
+            "SCRAM-SHA-256" => ("scram", "AsSha256Mechanism"),
+            _ => ("scram", "AsSha512Mechanism"),
+        };
+        let mut lines =
+            self.go_header(&["twmb/franz-go/pkg/kgo", &format!("twmb/franz-go/pkg/sasl/{package}")]);
+        let user = go_string(user);
+        lines.push("func kafkaOptions() []kgo.Opt {".into());
+        lines.push(format!(
+            "\tlogin := {package}.Auth{{User: {user}, Pass: os.Getenv(\"{PASSWORD_VARIABLE}\")}}"
+        ));
+        let tls = match &self.authorities {
+            Some(pem) => {
+                lines.push("\ttrust := &tls.Config{RootCAs: x509.NewCertPool()}".into());
+                lines.push(format!("\ttrust.RootCAs.AppendCertsFromPEM([]byte(`{pem}`))"));
+                ", kgo.DialTLSConfig(trust)"
+            }
+            None if self.has_tls => ", kgo.DialTLS()",
+            None => "",
+        };
+        lines.push(format!(
+            "\treturn []kgo.Opt{{kgo.SeedBrokers(kafkaBrokers...), kgo.SASL(login.{method}()){tls}}}\n}}"
+        ));
+        lines
+    }
+
+    fn sarama(&self, user: &str) -> Vec<String> {
+        let hash = self.mechanism.strip_prefix("SCRAM-").map(|it| it.replace('-', ""));
+        let mut lines =
+            self.go_header(if hash.is_some() { &["IBM/sarama", "xdg-go/scram"] } else { &["IBM/sarama"] });
         lines.extend([
-            format!(")\n\nvar kafkaBrokers = []string{{{brokers}}}\n"),
             "func kafkaConfig() *sarama.Config {\n\tconfig := sarama.NewConfig()".into(),
             "\tconfig.Net.SASL.Enable = true".into(),
-            format!("\tconfig.Net.SASL.Mechanism = {}", string(&self.mechanism)),
-            format!("\tconfig.Net.SASL.User = {}", string(user)),
-            format!("\tconfig.Net.SASL.Password = {}", string(password)),
+            format!("\tconfig.Net.SASL.Mechanism = {}", go_string(&self.mechanism)),
+            format!("\tconfig.Net.SASL.User = {}", go_string(user)),
+            format!("\tconfig.Net.SASL.Password = os.Getenv(\"{PASSWORD_VARIABLE}\")"),
         ]);
         lines.extend(hash.as_ref().map(|_| {
             "\tconfig.Net.SASL.SCRAMClientGeneratorFunc = func() sarama.SCRAMClient { return &scramLogin{} }".into()
@@ -213,6 +258,11 @@ fn trusted_in(file: &Path, password: Option<&str>, is_handed_out: bool) -> Resul
 
 fn not_pem() -> Failure {
     Failure::usage("this kind of program needs the trusted certificates in a PEM file").hint(PEM_FILE_HINT)
+}
+
+/// A string of JSON is also a string of Go.
+fn go_string(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
 }
 
 /// A string of JAAS inside a properties file. Both formats have escapes, and Java reads the file as Latin-1.

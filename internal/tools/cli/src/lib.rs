@@ -34,6 +34,7 @@ mod schema;
 mod topic;
 mod transaction;
 pub mod user;
+mod user_lock;
 
 use std::process::ExitCode;
 

@@ -4,25 +4,21 @@ use std::path::PathBuf;
 
 use ottla_client::{
     Admin, ErrorKind, KafkaBuilder,
-    admin::{
-        Acl, AclFilter, AclOperation, AclPermission, AclResourceType, ScramMechanism, UserChange,
-        UserDescription,
-    },
+    admin::{AclFilter, AclPermission, ScramMechanism, UserChange, UserDescription},
     config::Sasl,
 };
 use ottla_operator::{Disconnected, EndedLogins, OperatorCall};
-use ottla_security::{CLUSTER, Flaw, check_user_name};
+use ottla_security::check_user_name;
 use serde_json::Value;
 
 use crate::{
-    acl::{super_users, values_of_brokers},
-    client_config::{ClientConfig, ClientKind},
+    client_config::{ClientConfig, ClientKind, PASSWORD_VARIABLE},
     context::Context,
     failure::{Exit, Failure, Result},
     grant::Grant,
     lookup, operator, password,
     table::{Format, Table, row},
-    terminal,
+    terminal, user_lock,
 };
 
 /// Kafka's default for SCRAM.
@@ -69,6 +65,11 @@ pub enum Command {
         name: String,
         #[command(flatten)]
         consent: terminal::Consent,
+    },
+    /// End the lock of a user. Its other Deny permissions stay
+    Unlock {
+        /// The name of the user, as permissions have it after `User:`
+        name: String,
     },
     /// Remove a user with its passwords, connections, MQTT sessions and Allow permissions. Use `lock` if it has a certificate or a token
     Remove {
@@ -119,6 +120,8 @@ pub enum Outcome {
     Disconnected(String, usize),
     /// This user may do nothing.
     Locked(String),
+    /// This user has its permissions again.
+    Unlocked(String),
     /// This user is gone.
     Removed(String),
     /// The users with their mechanisms.
@@ -133,6 +136,7 @@ impl Outcome {
             Self::Changed(name) => ("Changed the password of", name),
             Self::Unchanged(name) => ("Kept the password and the connections of", name),
             Self::Locked(name) => ("Locked out", name),
+            Self::Unlocked(name) => ("Unlocked", name),
             Self::Removed(name) => ("Removed", name),
             Self::Disconnected(name, count) => {
                 let table = Table::of(&["user", "connections"], [row![name, count]]);
@@ -199,7 +203,7 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result {
             let acls = admin.describe_acls(AclFilter::all()).await?;
             let is_known = users.iter().any(|it| it.name == name)
                 || acls.iter().any(|it| it.principal.strip_prefix("User:") == Some(name));
-            deny_everything(name, consent, admin).await?;
+            user_lock::lock(name, &acls, consent, admin).await?;
             let Some(closed) = disconnect(name, admin, context).await? else { return Ok(()) };
             if !is_known && closed == 0 {
                 terminal::note(&format!(
@@ -208,6 +212,11 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result {
                 ));
             }
             Outcome::Locked(name.into())
+        }
+        Command::Unlock { name } => {
+            let name = name.strip_prefix("User:").unwrap_or(&name);
+            user_lock::unlock(name, admin).await?;
+            Outcome::Unlocked(name.into())
         }
         Command::Remove { name, consent } => {
             let user = users.iter().find(|it| it.name == name);
@@ -285,31 +294,6 @@ pub(crate) async fn end_old_logins(admin: &Admin, name: &str) -> Result {
     Ok(())
 }
 
-/// Adds a Deny for each kind of resource. Unlike the removal of ACLs, that also overrules those for all users.
-async fn deny_everything(name: &str, consent: terminal::Consent, admin: &Admin) -> Result {
-    use AclResourceType::{Cluster, Group, Topic, TransactionalId};
-    if name == "*" {
-        return Err(Failure::usage("in a permission, the name * stands for all users"));
-    }
-    let principal = format!("User:{name}");
-    if let Some(flaw) = Flaw::of_principal(&principal) {
-        return Err(Failure::usage(format!("no client has this name: {flaw}")));
-    }
-    if super_users(admin).await?.contains(&principal) {
-        return Err(Failure::other(format!("{name} is a super user, so no permission applies to it"))
-            .hint("Remove it from super.users, and repeat the command."));
-    }
-    if values_of_brokers(admin, "allow.everyone.if.no.acl.found").await?.iter().any(|it| it != "false") {
-        let why =
-            "with allow.everyone.if.no.acl.found, a Deny for all topics would lock out the other users too";
-        return Err(Failure::other(why).hint("Give them permissions, and turn that setting off."));
-    }
-    consent.ask(&format!("Deny {name} everything?"))?;
-    let acls = [(Topic, "*"), (Group, "*"), (TransactionalId, "*"), (Cluster, CLUSTER)]
-        .map(|(kind, resource)| Acl::deny(&principal, AclOperation::All, kind, resource));
-    Ok(admin.create_acls(acls).await?.into_iter().try_for_each(|(_, it)| it)?)
-}
-
 async fn add(
     name: String,
     present: Option<&UserDescription>,
@@ -378,8 +362,10 @@ async fn add(
         Some(text) => {
             let is_json = context.format == Format::Json;
             let text = match is_json {
-                true => Table::of(&["user", "password", "config"], [row![name.clone(), password, text]])
-                    .render(Format::Json),
+                true => {
+                    Table::of(&["user", "password", "config"], [row![name.clone(), password.clone(), text]])
+                        .render(Format::Json)
+                }
                 false => text,
             };
             terminal::protect_output(0o600);
@@ -389,6 +375,12 @@ async fn add(
             })?;
             if !is_json {
                 terminal::note(&done);
+                if client_config.is_some_and(ClientKind::is_source_code) {
+                    let value = if reads_password { "its password" } else { &password };
+                    terminal::note(&format!(
+                        "The program needs the variable {PASSWORD_VARIABLE} with {value}"
+                    ));
+                }
             }
         }
     }
