@@ -127,8 +127,8 @@ const QUOTES: [char; 2] = ['"', '\''];
 struct Reader<'a> {
     text: &'a str,
     rest: &'a str,
-    /// Whether Java's rules apply. Otherwise there are no comments, any flag is valid, quotes may span lines, and a word ends only at
-    /// white space, `=` or `;`.
+    /// Whether Java's rules apply. Otherwise a value may begin like a comment, any flag is valid, quotes may span lines, and a word
+    /// ends only at white space, `=` or `;`.
     is_strict: bool,
 }
 
@@ -184,7 +184,8 @@ impl Reader<'_> {
         loop {
             // People copy the backslashes that continue a line of a properties file.
             self.rest = self.rest.trim_start_matches(|it: char| it.is_whitespace() || it == '\\');
-            let after_comment = match self.rest.split_at_checked(2).filter(|_| self.is_strict) {
+            let may_be_comment = self.is_strict || !self.read().trim_end().ends_with('=');
+            let after_comment = match self.rest.split_at_checked(2).filter(|_| may_be_comment) {
                 Some(("//", comment)) => comment.split_once(['\n', '\r']),
                 Some(("/*", comment)) => comment.split_once("*/"),
                 _ => return,
@@ -194,8 +195,11 @@ impl Reader<'_> {
     }
 
     fn error(&self, expected: &'static str) -> SyntaxError {
-        let read = &self.text[..self.text.len() - self.rest.len()];
-        SyntaxError { line: 1 + read.matches('\n').count(), expected }
+        SyntaxError { line: 1 + self.read().matches('\n').count(), expected }
+    }
+
+    fn read(&self) -> &str {
+        &self.text[..self.text.len() - self.rest.len()]
     }
 }
 
@@ -242,6 +246,8 @@ mod tests {
             ("username=me password=tea", "tea"),
             ("username=me password=//{a}'/*;", "//{a}'/*"),
             ("username=me password='a\nb';", "a\nb"),
+            ("/* for tests */ username=me password='a//b' /* password='old' */; // end", "a//b"),
+            ("username=me password=new //a=b password=old\n;", "new"),
         ] {
             let parsed = credentials(&format!("a.b.ScramLoginModule required {options}"));
             assert_eq!(parsed, Ok(Some(("me".into(), password.into()))));
