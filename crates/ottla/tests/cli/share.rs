@@ -42,12 +42,13 @@ fn a_consumer_group_commits_only_what_the_reader_has_taken() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn a_consumer_group_ends_although_nothing_reads_its_pipe() {
+fn a_consumer_group_commits_nothing_for_a_program_that_never_reads() {
     let (_broker, shell) = start("seq 5", "");
     shell.check(
-        "mkfifo pipe; exec 3<>pipe; ottla consume jobs -g c -n 3 >pipe; head -3 <&3 | xargs
+        "ottla consume jobs -g c -n 3 2>err | eventually 'grep Waiting err'; ottla consume jobs -g c -n 3 | xargs
+        mkfifo pipe; exec 3<>pipe
         ottla consume jobs -g c -q >pipe & eventually 'read -t 0 <&3'; kill $!; wait $!; echo $?; ottla consume jobs -g c -n 1",
-        "Nothing reads the pipe yet[..]\n1 2 3\n130\n4",
+        "1 2 3\n130\n4",
     );
 }
 

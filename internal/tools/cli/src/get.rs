@@ -28,8 +28,6 @@ use crate::{
 /// The offsets in the first window, and how many times larger each next one is.
 const FIRST_WINDOW: i64 = 4096;
 const GROWTH: i64 = 8;
-/// How often a lookup goes on with newer records. Without a limit, it would never end on a busy topic.
-const RENEWALS_MAX: u8 = 3;
 
 /// The flags of `ottla get`.
 #[derive(Debug, clap::Args)]
@@ -173,7 +171,7 @@ async fn find(
         }
         window = window.saturating_mul(GROWTH);
         // A producer may have written the key again since, and compaction may have removed the older record.
-        if is_finished(&scans) && scans.iter().any(|it| !it.has_found) && renewals < RENEWALS_MAX {
+        if is_finished(&scans) && scans.iter().any(|it| !it.has_found) && renewals < consume::RENEWALS_MAX {
             let ends = Position::End.offsets(admin, candidates).await?;
             for (scan, end) in scans.iter_mut().zip(ends).filter(|(it, _)| !it.has_found) {
                 scan.unread = scan.end..end;

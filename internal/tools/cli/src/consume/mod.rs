@@ -42,6 +42,8 @@ use crate::{
 const TICK: Duration = Duration::from_millis(100);
 /// How often an idle command checks that the cluster answers.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a read of a compacted topic goes on with newer records. Without a limit, it would never end on a busy topic.
+pub(crate) const RENEWALS_MAX: u8 = 3;
 
 /// The flags of `ottla consume`.
 #[derive(Debug, Default, clap::Args)]
@@ -171,9 +173,7 @@ pub(crate) async fn read_all(
     context: &Context,
 ) -> Result {
     let mut source = Source::open(flags, context).await?;
-    copy(&mut source, sink, interrupt, flags, context).await?;
-    source.note_compaction(flags).await;
-    Ok(())
+    copy(&mut source, sink, interrupt, flags, context).await
 }
 
 /// Prints records until a limit, a signal or a failure. Then it flushes, commits and leaves the group.
@@ -206,7 +206,6 @@ pub async fn print_topics(flags: &Flags, context: &Context) -> Result<Printed> {
     terminal::take_over_progress();
     context.check(copy(&mut source, &mut output, &interrupt, flags, context).await);
     context.check(output.flush());
-    source.note_compaction(flags).await;
     let is_complete = is_done(&source, &output, flags);
     let closed = source.close().await;
     // A member that could not join repeats its error, and has nothing to commit.
@@ -241,7 +240,9 @@ async fn copy(
     flags: &Flags,
     context: &Context,
 ) -> Result {
-    while !is_done(source, output, flags) {
+    while flags.count != Some(output.count())
+        && (!source.has_ended() || source.follow_compaction(flags).await?)
+    {
         if interrupt.has_arrived() {
             // A signal is the normal end of a command that has no other.
             let is_early = flags.until.is_some() || flags.count.is_some();

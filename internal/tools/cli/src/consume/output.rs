@@ -1,7 +1,7 @@
 //! Buffers records for the standard output.
 //!
 //! Invariant: a record is acknowledged only after the output has accepted all of its bytes. In a group, the reader of a pipe
-//! must also have read them, unless it waits for the end of the command.
+//! must also have read them.
 
 use std::{
     fs::File,
@@ -40,7 +40,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 /// The first and the longest pause between two looks at a pipe. No event tells that a pipe is empty.
 const PIPE_PAUSE_MIN: Duration = Duration::from_micros(50);
 const PIPE_PAUSE_MAX: Duration = Duration::from_millis(10);
-/// A program that has read nothing for this long probably waits for the command to end before it reads.
+/// A program that has read nothing for this long may wait for the command to end, so the user gets a hint.
 const FIRST_READ_TIME: Duration = Duration::from_secs(5);
 /// After a signal, a reader has this long to take a write.
 const LAST_READ_TIME: Duration = Duration::from_secs(1);
@@ -58,8 +58,6 @@ pub struct Output<'a> {
     last_start: usize,
     /// Whether a group prints to a pipe.
     awaits_reader: bool,
-    /// Whether the command ends by itself, and the pipe has never been read.
-    may_be_read_afterwards: bool,
     /// Ends the wait of a group for the reader.
     pub interrupt: Option<Interrupt>,
     pub decoder: Decoder<'a>,
@@ -103,7 +101,6 @@ impl<'a> Output<'a> {
             file,
             last_start: 0,
             awaits_reader,
-            may_be_read_afterwards: flags.count.is_some() || flags.until.is_some() || flags.idle.is_some(),
             interrupt: None,
             buffer: Vec::new(),
             written: 0,
@@ -171,25 +168,21 @@ impl<'a> Output<'a> {
         if is_pipe(&self.file) { self.is_read_before(|| false).map(drop) } else { Ok(()) }
     }
 
-    /// The same for a group, but a signal ends the wait. So does a program that only reads after the command has ended.
-    fn wait_for_reader(&mut self) -> Result {
+    /// The same for a group, but a signal ends the wait. `is_first` tells whether the reader has yet to read anything.
+    fn wait_for_reader(&self, is_first: bool) -> Result {
         let start = Instant::now();
-        let is_interrupted = || self.interrupt.as_ref().is_some_and(Interrupt::has_arrived);
-        let is_late = || {
-            (is_interrupted() && start.elapsed() >= LAST_READ_TIME)
-                || (self.may_be_read_afterwards && start.elapsed() >= FIRST_READ_TIME)
+        let is_interrupted = || {
+            self.interrupt.as_ref().is_some_and(Interrupt::has_arrived) && start.elapsed() >= LAST_READ_TIME
         };
-        if !self.is_read_before(is_late)? {
-            if is_interrupted() {
-                return Err(Failure::new(Exit::Interrupted, ""));
-            }
+        if is_first
+            && !self.is_read_before(|| is_interrupted() || start.elapsed() >= FIRST_READ_TIME)?
+            && !is_interrupted()
+        {
             terminal::note(
-                "Nothing reads the pipe yet, so the group commits the records as they are written.",
+                "Waiting until the pipe is read, because the group commits only then. If your program reads after the command has ended, write to a file.",
             );
-            self.awaits_reader = false;
         }
-        self.may_be_read_afterwards = false;
-        Ok(())
+        if self.is_read_before(is_interrupted)? { Ok(()) } else { Err(Failure::new(Exit::Interrupted, "")) }
     }
 
     fn is_read_before(&self, is_late: impl Fn() -> bool) -> Result<bool> {
@@ -270,9 +263,10 @@ impl Sink for Output<'_> {
         // A reader such as `head` takes all that the pipe has. It comes back for the last record only if it has used the others.
         let split = if self.awaits_reader { self.last_start } else { 0 };
         for part in [0..split, split..self.buffer.len()].into_iter().filter(|it| !it.is_empty()) {
+            let is_first = self.written == 0;
             self.write(part).map_err(Failure::output)?;
             if self.awaits_reader {
-                self.wait_for_reader()?;
+                self.wait_for_reader(is_first)?;
             }
         }
         self.buffer.clear();

@@ -6,6 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     slice,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -16,7 +17,7 @@ use ottla_client::{
 };
 
 use super::{
-    Flags,
+    Flags, RENEWALS_MAX,
     growth::Growth,
     range::{self, Range},
     unreadable::StorageWarning,
@@ -46,8 +47,10 @@ pub struct Source {
     unfinished: Option<BTreeSet<Partition>>,
     /// The partition of the last record, and its limit. This saves a lookup for each record.
     current: Option<(Partition, i64)>,
-    /// The number of records before `--until` so far.
-    admitted: i64,
+    /// The number of offsets before `--until` whose records have not arrived.
+    unseen: i64,
+    /// How often it has [gone on with newer records](Self::follow_compaction).
+    renewals: u8,
     has_from: bool,
     /// Whether open transactions hide records.
     is_committed: bool,
@@ -124,11 +127,12 @@ impl Source {
             admin: kafka.admin(),
             transfers: SlowTransfers::of(&kafka),
             unfinished: flags.until.map(|_| ranges.keys().cloned().collect()),
+            unseen: ranges.values().fold(0, |sum, it| sum.saturating_add(it.until - it.from)),
+            renewals: 0,
             ranges,
             growth: Growth::of(flags, kafka.admin())?,
             added: BTreeSet::new(),
             current: None,
-            admitted: 0,
             has_from: flags.from.is_some(),
             is_committed,
             stops_at_transactions: flags.stops_at_transactions,
@@ -204,36 +208,44 @@ impl Source {
         if record.offset().saturating_add(1) >= until {
             self.finish(&partition())?;
         }
-        self.admitted += i64::from(record.offset() < until);
+        self.unseen -= i64::from(record.offset() < until);
         Ok(record.offset() < until)
     }
 
-    /// After a read up to the end, warns of each compacted topic whose newer records may have replaced unread ones.
-    /// A user who may not look that up gets no warning.
-    pub async fn note_compaction(&self, flags: &Flags) {
-        const POLICY: &str = "cleanup.policy";
-        let is_finished =
-            self.has_ended() && flags.group.is_none() && matches!(flags.until, Some(Position::End));
-        if !is_finished || self.admitted >= self.ranges.values().map(|it| it.until - it.from).sum() {
-            return;
+    /// After a read up to the end that has crossed a gap, goes on with the newer records of compacted topics. Compaction may have made
+    /// that gap during the read, and the keys are then only among the newer records. Returns whether there is more to read.
+    pub async fn follow_compaction(&mut self, flags: &Flags) -> Result<bool> {
+        let is_finished = self.has_ended() && flags.until == Some(Position::End);
+        let (Reader::Alone(consumer), Some(unfinished)) = (&mut self.reader, &mut self.unfinished) else {
+            return Ok(false);
+        };
+        if !is_finished || self.unseen <= 0 {
+            return Ok(false);
         }
-        let partitions = Vec::from_iter(self.ranges.keys().cloned());
-        let Ok(ends) = Position::End.offsets(&self.admin, &partitions).await else { return };
-        let grown = self.ranges.iter().zip(ends).filter(|((_, range), end)| *end > range.until);
-        for topic in BTreeSet::from_iter(grown.map(|(((topic, _), _), _)| topic)) {
-            let described =
-                self.admin.describe_named_configs([ConfigResource::topic(&**topic)], &[POLICY]).await;
-            if let Ok([(_, Ok(settings))]) = described.as_deref()
-                && settings
-                    .get(POLICY)
-                    .and_then(|it| it.value.as_ref())
-                    .is_some_and(|it| it.contains("compact"))
-            {
+        let compacted = compacted(&self.admin, self.ranges.keys().map(|it| it.0.clone()).collect()).await;
+        let ranges =
+            Vec::from_iter(self.ranges.iter_mut().filter(|((topic, _), _)| compacted.contains(topic)));
+        let partitions = Vec::from_iter(ranges.iter().map(|it| it.0.clone()));
+        let ends = Position::End.offsets(&self.admin, &partitions).await?;
+        let grown = ranges.into_iter().zip(ends).filter(|((_, range), end)| *end > range.until);
+        if self.renewals == RENEWALS_MAX {
+            for topic in BTreeSet::from_iter(grown.map(|(((topic, _), _), _)| topic)) {
                 terminal::note(&format!(
-                    "Warning: the compacted topic {topic} has got new records meanwhile, so their keys may be missing here."
+                    "Warning: the compacted topic {topic} keeps getting new records, so their keys may be missing here."
                 ));
             }
+            return Ok(false);
         }
+        self.renewals += 1;
+        self.unseen = 0;
+        self.current = None;
+        for ((partition, range), end) in grown {
+            consumer.assign([(partition.0.clone(), partition.1, StartAt::Offset(range.until))]);
+            unfinished.insert(partition.clone());
+            self.unseen += end - range.until;
+            range.until = end;
+        }
+        Ok(!unfinished.is_empty())
     }
 
     /// Handles anything but a record.
@@ -441,6 +453,19 @@ impl Source {
         }
         Ok(())
     }
+}
+
+/// Leaves out the topics whose settings the user may not read.
+async fn compacted(admin: &Admin, topics: BTreeSet<Arc<str>>) -> BTreeSet<Arc<str>> {
+    const POLICY: &str = "cleanup.policy";
+    let resources = topics.iter().map(|it| ConfigResource::topic(&**it));
+    let described = admin.describe_named_configs(resources, &[POLICY]).await.unwrap_or_default();
+    let policies = described.into_iter().map(|(_, settings)| settings.ok()?.get(POLICY)?.value.clone());
+    let with_policies = topics.into_iter().zip(policies);
+    with_policies
+        .filter(|(_, policy)| policy.as_ref().is_some_and(|it| it.contains("compact")))
+        .map(|it| it.0)
+        .collect()
 }
 
 fn hidden_records((topic, number): &Partition, offset: i64) -> String {
