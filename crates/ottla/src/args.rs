@@ -11,7 +11,7 @@ use clap::{
     FromArgMatches, Parser, Subcommand,
     builder::{PathBufValueParser, TypedValueParser},
 };
-use ottla_cli::{Format, home, position::Position};
+use ottla_cli::{Format, home, position::Position, terminal::Consent};
 use ottla_records::TimestampMs;
 use ottla_server::config::Flags;
 
@@ -415,6 +415,8 @@ pub enum StorageCommand {
     TakeBucket {
         #[command(flatten)]
         dir: DataDir,
+        #[command(flatten)]
+        consent: Consent,
     },
     /// Copy topics, settings and committed offsets from the files of a stopped Apache Kafka.
     Import {

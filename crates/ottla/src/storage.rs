@@ -8,6 +8,7 @@ use std::{
     process::ExitCode,
 };
 
+use ottla_cli::terminal::Consent;
 use ottla_engine::settings::{BrokerSettings, TopicSettings};
 use ottla_records::TimestampMs;
 use ottla_server::{
@@ -76,7 +77,7 @@ pub fn run(command: &StorageCommand) -> ExitCode {
         StorageCommand::NewKey { file } => return new_key(file),
         StorageCommand::LeaveBucket { dir, lose_remote } => return leave_bucket(dir.path(), *lose_remote),
         StorageCommand::KeepBucket { dir } => return keep_bucket(dir.path()),
-        StorageCommand::TakeBucket { dir } => return take_bucket(dir.path()),
+        StorageCommand::TakeBucket { dir, consent } => return take_bucket(dir.path(), *consent),
         StorageCommand::Import { sources, shared, brokers, accept_loss } => {
             return transfer(shared, "imported", &|job| {
                 warn_of_space(job.data, progress::total_bytes(sources), Some(job.data));
@@ -399,7 +400,14 @@ fn keep_bucket(data: &Path) -> ExitCode {
     end_bucket_command(data, kept)
 }
 
-fn take_bucket(data: &Path) -> ExitCode {
+fn take_bucket(data: &Path, consent: Consent) -> ExitCode {
+    let question = format!(
+        "Let {} take its bucket back? Any other broker that uses the bucket then stops, and this directory lacks its records.",
+        data.display()
+    );
+    if let Err(failure) = consent.ask(&question) {
+        return ExitCode::from(failure.report() as u8);
+    }
     let asked = claims::take_back(&RealDisk::new(false), data).map(|url| {
         say!("the next start of {} takes {url} back, and stops any other broker that uses it", data.display());
         say!("note: that start uploads all local records again. The other broker's restore points stay until they expire");

@@ -180,7 +180,9 @@ fn a_broker_that_lost_its_bucket_while_stopped_sends_one_alert_whose_command_tak
     assert!(matches!(&messages[..], [one] if one.contains("begun broker-stopped bucket")), "{messages:?}");
     let text = receiver.log.lock().unwrap().last_text.clone();
     let command = text.lines().find(|line| line.starts_with("ottla storage take-bucket")).expect(&text);
-    check_has(&site.shell.run(command), &[&site.url]);
+    check_has(&site.shell.run(command), &["nothing was changed", "[exit 6]"]);
+    site.check_refused(&args, 4, "ottla storage take-bucket");
+    check_has(&site.shell.run(&format!("{command} --yes")), &[&site.url]);
     let original = Ottla::start(dir, &args);
     assert_eq!(clone.broker.exit_code(), Some(5));
     site.run(&original, "echo cake | ottla produce orders");
@@ -202,7 +204,7 @@ fn a_snapshot_that_takes_the_bucket_back_reports_the_newer_data() {
         broker.stop(Signal::TERM);
         site.shell.check(after, "");
     }
-    site.shell.check("ottla storage take-bucket --data ottla-data > /dev/null", "");
+    site.shell.check("ottla storage take-bucket --data ottla-data --yes > /dev/null", "");
     let output = Ottla::start(dir, &[&args[..], &["--from-snapshot"]].concat()).stop_and_read();
     check_has(&output, &["newer data existed: a broker has continued the backup"]);
 }
