@@ -29,7 +29,7 @@ ottla: group g has run in the target\nottla: group q is ahead in the target\n4 5
 fn the_offset_that_the_target_gives_a_waiting_group_is_no_sign_of_a_move() {
     let (_brokers, pair) = two_brokers(&[]);
     pair.check(
-        "echo trial | to produce t -q; to consume t -g g -n 1; to topic delete t --yes >out 2>&1
+        "to topic create t >out; echo trial | to produce t -q; to consume t -g g -n 1; to topic delete t --yes >out 2>&1
         seq 0 9 | from produce t -q; once; to group reset-offsets g --topic t --shift-by 0 --dry-run -o plain 2>err | cut -f 3
         commit from g 6; mirror switch-group g; rest g",
         "trial\n0\nGroup g can start in the target.\n6 7 8 9",
