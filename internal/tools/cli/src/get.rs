@@ -12,6 +12,7 @@ use ottla_search::{Encoding, Key, STRAY_KEY_WARNING};
 use crate::{
     consume::{
         self, Sink,
+        compaction::RENEWALS_MAX,
         decode::{self, Decoder},
         output::Output,
         read_all,
@@ -171,7 +172,7 @@ async fn find(
         }
         window = window.saturating_mul(GROWTH);
         // A producer may have written the key again since, and compaction may have removed the older record.
-        if is_finished(&scans) && scans.iter().any(|it| !it.has_found) && renewals < consume::RENEWALS_MAX {
+        if is_finished(&scans) && scans.iter().any(|it| !it.has_found) && renewals < RENEWALS_MAX {
             let ends = Position::End.offsets(admin, candidates).await?;
             for (scan, end) in scans.iter_mut().zip(ends).filter(|(it, _)| !it.has_found) {
                 scan.unread = scan.end..end;

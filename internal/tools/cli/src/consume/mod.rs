@@ -1,6 +1,7 @@
 //! `ottla consume`: `source` reads the chosen records, `matching` filters them, `decode` and `template` shape them, and
 //! `output` writes them. `ottla get` and `ottla topic analyze` read in the same way, and `share` reads from a queue.
 
+pub(crate) mod compaction;
 pub(crate) mod decode;
 mod growth;
 pub(crate) mod matching;
@@ -42,8 +43,6 @@ use crate::{
 const TICK: Duration = Duration::from_millis(100);
 /// How often an idle command checks that the cluster answers.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// How often a read of a compacted topic goes on with newer records. Without a limit, it would never end on a busy topic.
-pub(crate) const RENEWALS_MAX: u8 = 3;
 
 /// The flags of `ottla consume`.
 #[derive(Debug, Default, clap::Args)]
@@ -240,9 +239,7 @@ async fn copy(
     flags: &Flags,
     context: &Context,
 ) -> Result {
-    while flags.count != Some(output.count())
-        && (!source.has_ended() || source.follow_compaction(flags).await?)
-    {
+    while flags.count != Some(output.count()) && (!source.has_ended() || source.follow_compaction().await?) {
         if interrupt.has_arrived() {
             // A signal is the normal end of a command that has no other.
             let is_early = flags.until.is_some() || flags.count.is_some();

@@ -6,18 +6,17 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     slice,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
 use ottla_client::{
     Admin, Consumer, Error, ErrorKind, GroupConsumer,
-    admin::ConfigResource,
     consumer::{Event, Rebalance, Record, StartAt},
 };
 
 use super::{
-    Flags, RENEWALS_MAX,
+    Flags,
+    compaction::FoundKeys,
     growth::Growth,
     range::{self, Range},
     unreadable::StorageWarning,
@@ -49,8 +48,8 @@ pub struct Source {
     current: Option<(Partition, i64)>,
     /// The number of offsets before `--until` whose records have not arrived.
     unseen: i64,
-    /// How often it has [gone on with newer records](Self::follow_compaction).
-    renewals: u8,
+    /// Only for a read to the end without a group.
+    found_keys: Option<FoundKeys>,
     has_from: bool,
     /// Whether open transactions hide records.
     is_committed: bool,
@@ -122,13 +121,18 @@ impl Source {
             );
             Reader::Alone(Box::new(consumer))
         };
+        let found_keys = if flags.until == Some(Position::End) && flags.group.is_none() {
+            Some(FoundKeys::of_topics(&kafka.admin(), ranges.keys().map(|it| it.0.clone()).collect()).await)
+        } else {
+            None
+        };
         Ok(Self {
             reader,
             admin: kafka.admin(),
             transfers: SlowTransfers::of(&kafka),
             unfinished: flags.until.map(|_| ranges.keys().cloned().collect()),
             unseen: ranges.values().fold(0, |sum, it| sum.saturating_add(it.until - it.from)),
-            renewals: 0,
+            found_keys,
             ranges,
             growth: Growth::of(flags, kafka.admin())?,
             added: BTreeSet::new(),
@@ -192,7 +196,7 @@ impl Source {
         self.storage_warning.check(|| either!(&self.reader, storage_error()));
     }
 
-    /// Whether a record lies before `--until`. Finishes its partition if no later record does.
+    /// Whether a record belongs to the output. Finishes its partition if no later record does.
     pub fn admit(&mut self, record: &Record) -> Result<bool> {
         if self.unfinished.is_none() {
             return Ok(true);
@@ -209,34 +213,37 @@ impl Source {
             self.finish(&partition())?;
         }
         self.unseen -= i64::from(record.offset() < until);
-        Ok(record.offset() < until)
+        Ok(record.offset() < until && self.found_keys.as_mut().is_none_or(|it| it.add(record)))
     }
 
-    /// After a read up to the end that has crossed a gap, goes on with the newer records of compacted topics. Compaction may have made
-    /// that gap during the read, and the keys are then only among the newer records. Returns whether there is more to read.
-    pub async fn follow_compaction(&mut self, flags: &Flags) -> Result<bool> {
-        let is_finished = self.has_ended() && flags.until == Some(Position::End);
-        let (Reader::Alone(consumer), Some(unfinished)) = (&mut self.reader, &mut self.unfinished) else {
+    /// After a read that has crossed a gap, goes on with the newer records of [compacted topics](super::compaction). Returns whether
+    /// there is more to read.
+    pub async fn follow_compaction(&mut self) -> Result<bool> {
+        let (Reader::Alone(consumer), Some(unfinished), Some(found_keys), 1..) =
+            (&mut self.reader, &mut self.unfinished, &mut self.found_keys, self.unseen)
+        else {
             return Ok(false);
         };
-        if !is_finished || self.unseen <= 0 {
+        let ranges =
+            Vec::from_iter(self.ranges.iter_mut().filter(|((topic, _), _)| found_keys.is_compacted(topic)));
+        if ranges.is_empty() {
             return Ok(false);
         }
-        let compacted = compacted(&self.admin, self.ranges.keys().map(|it| it.0.clone()).collect()).await;
-        let ranges =
-            Vec::from_iter(self.ranges.iter_mut().filter(|((topic, _), _)| compacted.contains(topic)));
         let partitions = Vec::from_iter(ranges.iter().map(|it| it.0.clone()));
         let ends = Position::End.offsets(&self.admin, &partitions).await?;
+        // Compaction stops at an open transaction, so the read need not wait for one.
+        let held = BTreeMap::from_iter(open_transactions::held_back(&self.admin, &partitions).await?);
+        let ends =
+            partitions.iter().zip(ends).map(|(it, end)| held.get(it).map_or(end, |held| end.min(*held)));
         let grown = ranges.into_iter().zip(ends).filter(|((_, range), end)| *end > range.until);
-        if self.renewals == RENEWALS_MAX {
+        if !found_keys.renew() {
             for topic in BTreeSet::from_iter(grown.map(|(((topic, _), _), _)| topic)) {
                 terminal::note(&format!(
-                    "Warning: the compacted topic {topic} keeps getting new records, so their keys may be missing here."
+                    "Warning: the compacted topic {topic} has got new records meanwhile, so their keys may be missing here."
                 ));
             }
             return Ok(false);
         }
-        self.renewals += 1;
         self.unseen = 0;
         self.current = None;
         for ((partition, range), end) in grown {
@@ -453,19 +460,6 @@ impl Source {
         }
         Ok(())
     }
-}
-
-/// Leaves out the topics whose settings the user may not read.
-async fn compacted(admin: &Admin, topics: BTreeSet<Arc<str>>) -> BTreeSet<Arc<str>> {
-    const POLICY: &str = "cleanup.policy";
-    let resources = topics.iter().map(|it| ConfigResource::topic(&**it));
-    let described = admin.describe_named_configs(resources, &[POLICY]).await.unwrap_or_default();
-    let policies = described.into_iter().map(|(_, settings)| settings.ok()?.get(POLICY)?.value.clone());
-    let with_policies = topics.into_iter().zip(policies);
-    with_policies
-        .filter(|(_, policy)| policy.as_ref().is_some_and(|it| it.contains("compact")))
-        .map(|it| it.0)
-        .collect()
 }
 
 fn hidden_records((topic, number): &Partition, offset: i64) -> String {
