@@ -137,7 +137,7 @@ fn the_end_of_a_lock_keeps_the_earlier_denies() {
         ottla user unlock ann 2>&1 | head -1
         for command in 'lock --yes' 'lock --yes' unlock; do ottla user $command ann; done
         ottla acl list -o plain 2>err | grep -Eo 'payroll|all|write|describe|two-phase-commit' | sort | xargs",
-        "ottla: ann is not locked\nLocked out ann.\nLocked out ann.\nUnlocked ann.\ndescribe payroll two-phase-commit write",
+        "ottla: ann is not locked\nLocked out ann.\nLocked out ann.\nann keeps 4 other Deny ACLs. [..]\nUnlocked ann.\ndescribe payroll two-phase-commit write",
     );
 }
 

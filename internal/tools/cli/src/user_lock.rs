@@ -2,14 +2,15 @@
 
 use ottla_client::{
     Admin,
-    admin::{Acl, AclFilter, AclOperation, AclResourceType},
+    admin::{Acl, AclFilter, AclOperation, AclPermission, AclResourceType},
 };
 use ottla_security::{CLUSTER, Flaw, ResourceKind};
+use ottla_text::amounts::counted;
 
 use crate::{
     acl::{OPERATIONS, super_users, values_of_brokers},
     failure::{Exit, Failure, Result},
-    terminal::Consent,
+    terminal::{self, Consent},
 };
 
 /// `present` are all ACLs of the cluster.
@@ -46,10 +47,19 @@ pub(crate) async fn unlock(name: &str, admin: &Admin) -> Result {
     let denies = denies(name);
     if !denies.iter().all(|it| present.contains(it)) {
         return Err(Failure::new(Exit::NotFound, format!("{name} is not locked"))
-            .hint("`ottla acl list` lists the permissions."));
+            .hint("`ottla acl list` shows any other Deny, and `ottla acl remove` removes it."));
     }
+    let count = denies.len();
     let deleted = admin.delete_acls(denies.map(AclFilter::from)).await?;
-    Ok(deleted.into_iter().try_for_each(|(_, it)| it.map(drop))?)
+    deleted.into_iter().try_for_each(|(_, it)| it.map(drop))?;
+    let others = present.iter().filter(|it| it.permission == AclPermission::Deny).count() - count;
+    if others > 0 {
+        terminal::note(&format!(
+            "{name} keeps {}. `ottla acl list` shows them.",
+            counted(others as u64, "other Deny ACL")
+        ));
+    }
+    Ok(())
 }
 
 fn denies(name: &str) -> [Acl; 4] {
