@@ -71,6 +71,13 @@ def files(*directories: str) -> dict[Path, int]:
     return {path: zlib.crc32(path.read_bytes()) for it in directories for path in Path(it).rglob("*") if path.is_file()}
 
 
+def without_cut_batches(state: State) -> State:
+    """An export rewrites a batch that begins with deleted records, so only its other records stay the same."""
+    bounds = state["first and last offsets"]
+    whole = {key: [it for it in batches if int.from_bytes(it[:8]) >= bounds[key][0]] for key, batches in state["bytes of batches"].items()}
+    return state | {"bytes of batches": whole}
+
+
 def there_and_back(source: str, target: str, kill: bool) -> None:
     how, dirs = "killed" if kill else "stopped", ["one", "two", "metadata"]
     check = Checks(f"import from a {how} Kafka {source}")
@@ -115,7 +122,7 @@ def there_and_back(source: str, target: str, kill: bool) -> None:
     # The imported directory keeps all records, and the export gives that retention to each topic.
     for topic in before["ids"].keys() - {"cluster"}:
         before["settings"].setdefault((topic, "retention.ms"), "-1")
-    check.same(client.state(), before)
+    check.same(without_cut_batches(client.state()), without_cut_batches(before))
     check.goes_on(client, "ottla", before)
     if target.startswith("4"):
         upgrade = ["org.apache.kafka.tools.FeatureCommand", "--bootstrap-server", kafka.address, "upgrade", "--release-version", "4.4"]
