@@ -241,6 +241,9 @@ impl fmt::Display for Reduced {
 }
 
 impl BrokerSettings {
+    /// The maximum number of partitions of all topics together, and so of `num.partitions`.
+    pub const PARTITIONS_MAX: usize = 200_000;
+
     /// Sets one setting, by its name or an alias, and replaces its earlier value.
     ///
     /// # Errors
@@ -263,6 +266,15 @@ impl BrokerSettings {
     /// These settings of a start, with the values that clients have set in others.
     pub fn with_changes_of(self, other: &Self) -> Self {
         Self::of(Layers { at_start: self.given.at_start, ..other.given.clone() })
+    }
+
+    /// The settings of a broker that has these stored values of its own, and is otherwise like this one.
+    #[must_use]
+    pub fn with_own(&self, stored: &BTreeMap<String, String>) -> Self {
+        let mut settings = Self::of(Layers { this_broker: Given::default(), ..self.given.clone() });
+        // A value that this release refuses has no effect here either.
+        let _ = settings.add_stored(Brokers::This, stored);
+        settings
     }
 
     /// The settings after clients changed some of them.
@@ -627,7 +639,7 @@ mod tests {
     fn a_refused_value_changes_nothing() {
         let mut settings = with(&[("num.partitions", "7")]);
         for (name, text, message) in [
-            ("num.partitions", "0", "invalid value \"0\" for num.partitions: must be at least 1"),
+            ("num.partitions", "0", "invalid value \"0\" for num.partitions: must be from 1 to 200000"),
             (
                 "memory.budget",
                 "16MiB",

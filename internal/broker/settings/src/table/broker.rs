@@ -5,7 +5,7 @@ use super::{
     ZSTD_LEVELS,
 };
 use crate::{
-    BUDGET_BYTES_MIN,
+    BUDGET_BYTES_MIN, BrokerSettings,
     value::{Kind, Valid},
 };
 
@@ -411,7 +411,7 @@ pub static BROKER: &[Setting] = &[
          quarter faster if the clients run on other machines, and slower if they run on the same one.",
     ),
     broker("num.partitions", Kind::Int, "1")
-        .valid(Valid::AtLeast(1))
+        .valid(Valid::Between(1, BrokerSettings::PARTITIONS_MAX as i64))
         .dynamic().doc("The number of partitions of a new topic if the client does not give one."),
     broker("offset.metadata.max.bytes", Kind::Int, "4096")
         .valid(Valid::AtLeast(0))
@@ -448,7 +448,8 @@ pub static BROKER: &[Setting] = &[
          must not have that claim.",
     ),
     Setting::new("sasl.oauthbearer.expected.issuer", Kind::String, None)
-        .doc("The claim `iss` that each token must have. By default, it is not checked."),
+        .doc("The claim `iss` that each token must have. `*` accepts every issuer. Keys from a server need this setting. \
+              Without it, a token must not have that claim."),
     broker("sasl.oauthbearer.jwks.endpoint.refresh.ms", Kind::Long, "3600000").valid(Valid::AtLeast(0)).doc(
         "The interval at which the broker reads the keys of the identity provider, in milliseconds. It also reads \
          them when a token names an unknown key.",
@@ -681,7 +682,7 @@ pub static BROKER: &[Setting] = &[
     ),
     broker("http.security", Kind::String, "tls").valid(Valid::OneOf(&["tls", "password", "encrypted", "none"])).doc(
         "What HTTP clients on other machines need. `tls`: a user and TLS. `password`: a user. `encrypted`: TLS. `none`: neither. \
-         They always need a user if a listener asks for authentication.",
+         If a listener asks for authentication, they always need a user, and only `password` does without TLS.",
     ),
     broker("memory.budget", Kind::Size, "268435456").valid(Valid::AtLeast(BUDGET_BYTES_MIN as i64)).doc(
         "The maximum memory for requests, responses, buffers and the state that clients create in the \
