@@ -58,8 +58,9 @@ impl Source {
             if !address.parse().is_ok_and(|uri: Uri| uri.host().is_some_and(|host| !host.is_empty())) {
                 return Err(SourceError::Address);
             }
-            let variables = env::vars_os()
-                .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
+            // A proxy whose address is no text must not be skipped.
+            let variables =
+                env::vars_os().map(|(name, value)| (name.display().to_string(), value.display().to_string()));
             return Ok(Self::https(address, trusted(None)?, &Vec::from_iter(variables)));
         }
         let path = rest.strip_prefix("//localhost").or_else(|| rest.strip_prefix("//")).unwrap_or(rest);

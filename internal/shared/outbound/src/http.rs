@@ -98,6 +98,7 @@ pub fn check_url(url: &str) -> Result<Uri, UrlError> {
 }
 
 /// The builder for every HTTP client. The client follows no redirect, repeats no request, and ignores the process's variables for proxies.
+/// With `proxies`, the caller must [check](Proxies::check) each URL.
 pub fn client_builder(tls: ClientConfig, proxies: Option<Proxies>) -> ClientBuilder {
     let builder = Client::builder()
         .tls_backend_preconfigured(tls)
@@ -179,7 +180,7 @@ impl HttpClient {
 
     /// Opens a connection, and closes it without a request. The caller must limit the time.
     pub async fn probe(&self, url: &str) -> Result<(), HttpError> {
-        let url = Url::parse(url).map_err(failed)?;
+        let url = self.reachable(url)?;
         let client = self.builder().connector_layer(MapResultLayer::new(hang_up)).build().map_err(failed)?;
         match client.get(url.clone()).send().await {
             Err(error) if !innermost(&error).is::<Connected>() => Err(self.unanswered(&url, error)),
@@ -199,7 +200,7 @@ impl HttpClient {
         login: Option<&[u8]>,
         post: Option<Post>,
     ) -> Result<Response, HttpError> {
-        let url = Url::parse(url).map_err(failed)?;
+        let url = self.reachable(url)?;
         let client = self.builder().build().map_err(failed)?;
         let mut headers = HeaderMap::new();
         headers.insert(header::ACCEPT, accept.parse().map_err(failed)?);
@@ -221,6 +222,15 @@ impl HttpClient {
             biased;
             _ = is_cancelled.wait_for(|it| *it) => Err(failed("the request was cancelled")),
             response = self.exchange(&url, request.headers(headers)) => response,
+        }
+    }
+
+    /// Parses a URL, and refuses it if its proxy is invalid.
+    fn reachable(&self, url: &str) -> Result<Url, HttpError> {
+        let url = Url::parse(url).map_err(failed)?;
+        match self.proxies.as_ref().map(|it| it.check(&url)) {
+            Some(Err(why)) => Err(HttpError::NotConnected { why: why.to_string(), certificate: None }),
+            _ => Ok(url),
         }
     }
 

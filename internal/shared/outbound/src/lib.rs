@@ -27,6 +27,6 @@ pub use http::{HttpClient, HttpError, Response, UrlError, check_url, client_buil
 pub use keystore::{Keystore, KeystoreError, Passwords};
 pub use ottla_tls::{CertificateFault, ClientVerifier, Pem, PemError, ServerVerifier, read_file, to_pem};
 pub use presented::presented_certificates;
-pub use proxy::Proxies;
+pub use proxy::{InvalidProxy, Proxies};
 pub use rustls::pki_types::{CertificateDer, UnixTime};
 pub use tls::{TrustError, tls_builder, tls_config, trusted, trusted_certificates};

@@ -1,4 +1,4 @@
-//! The usual variables for proxies. A proxy speaks HTTP, HTTPS or SOCKS, and a failing one is never bypassed.
+//! The usual variables for proxies. A proxy speaks HTTP, HTTPS or SOCKS, and a failing or invalid one is never bypassed.
 
 use std::{fmt, net::IpAddr, sync::Arc};
 
@@ -8,13 +8,22 @@ use reqwest::{Proxy, Url};
 /// Chooses the proxy for a URL.
 #[derive(Clone)]
 pub struct Proxies {
+    /// Intercepts the URLs whose hosts are not in `NO_PROXY`. Its own proxy is only a placeholder.
     matcher: Arc<Matcher>,
-    /// The URLs of the proxies for `http` and for `https`. They may have passwords.
-    http: String,
-    https: String,
+    /// The proxies for `http` and for `https`. Their URLs may have passwords.
+    http: Option<Result<Url, InvalidProxy>>,
+    https: Option<Result<Url, InvalidProxy>>,
     /// The URLs whose servers never get a proxy.
     direct: Vec<Url>,
 }
+
+/// The variable with this name has no usable address. The text does not repeat the value, which may have a password.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error(
+    "{0} is not the URL of a proxy: write SCHEME://HOST:PORT with http, https, socks4, socks4a, socks5 or socks5h. \
+     To connect directly, add the host to NO_PROXY"
+)]
+pub struct InvalidProxy(String);
 
 impl Proxies {
     /// The variables named in `preferred` take precedence over `HTTP_PROXY`, `HTTPS_PROXY` and `ALL_PROXY`.
@@ -23,13 +32,15 @@ impl Proxies {
             let value = |wanted: &&str| {
                 variables.iter().find(|(name, value)| name.eq_ignore_ascii_case(wanted) && !value.is_empty())
             };
-            names.iter().find_map(value).map(|(_, value)| value.clone()).unwrap_or_default()
+            names.iter().find_map(value)
         };
-        let proxy = |usual| first(&[preferred, &[usual, "ALL_PROXY"]].concat());
-        let http = proxy("HTTP_PROXY");
-        let https = proxy("HTTPS_PROXY");
-        let matcher = Matcher::builder().http(http.clone()).https(https.clone()).no(first(&["NO_PROXY"]));
-        Self { matcher: Arc::new(matcher.build_lossy()), http, https, direct: Vec::new() }
+        let proxy = |usual| {
+            let (name, value) = first(&[preferred, &[usual, "ALL_PROXY"]].concat())?;
+            Some(parse(value).ok_or_else(|| InvalidProxy(name.clone())))
+        };
+        let excepted = first(&["NO_PROXY"]).map(|(_, value)| value.clone()).unwrap_or_default();
+        let matcher = Arc::new(Matcher::builder().all("http://proxy").no(excepted).build_lossy());
+        Self { matcher, http: proxy("HTTP_PROXY"), https: proxy("HTTPS_PROXY"), direct: Vec::new() }
     }
 
     /// Connects directly to the servers of these URLs.
@@ -43,12 +54,31 @@ impl Proxies {
         format!("through the proxy: {reason}; to connect directly, add the host to NO_PROXY")
     }
 
-    /// Whether the requests for a URL go through a proxy.
+    /// Whether the requests for a URL must go through a proxy.
     pub fn applies_to(&self, url: &Url) -> bool {
-        url.as_str().parse().is_ok_and(|uri| self.matcher.intercept(&uri).is_some())
-            && !url.host_str().is_some_and(is_local)
-            && self.direct.iter().all(|it| it.origin() != url.origin())
+        self.proxy_for(url).is_some()
     }
+
+    /// Call this before each request. The client cannot refuse an invalid proxy itself, and would connect directly.
+    pub fn check(&self, url: &Url) -> Result<(), InvalidProxy> {
+        self.proxy_for(url).cloned().transpose().map(drop)
+    }
+
+    fn proxy_for(&self, url: &Url) -> Option<&Result<Url, InvalidProxy>> {
+        let proxy = if url.scheme() == "https" { &self.https } else { &self.http };
+        proxy.as_ref().filter(|_| {
+            url.as_str().parse().is_ok_and(|uri| self.matcher.intercept(&uri).is_some())
+                && !url.host_str().is_some_and(is_local)
+                && self.direct.iter().all(|it| it.origin() != url.origin())
+        })
+    }
+}
+
+/// The URL of a proxy, if both of the client's parsers accept it. An address without a scheme speaks HTTP.
+fn parse(address: &str) -> Option<Url> {
+    let scheme = if address.contains("://") { "" } else { "http://" };
+    let url = Url::parse(&format!("{scheme}{}", address.trim())).ok().filter(Url::has_host)?;
+    Matcher::builder().all(url.to_string()).build_strict().is_ok().then_some(url)
 }
 
 /// Whether a proxy would reach another server than this machine does. The services that give a machine or a container its
@@ -63,10 +93,7 @@ fn is_local(host: &str) -> bool {
 
 impl From<Proxies> for Proxy {
     fn from(proxies: Proxies) -> Self {
-        Self::custom(move |url| {
-            let proxy = if url.scheme() == "https" { &proxies.https } else { &proxies.http };
-            proxies.applies_to(url).then(|| proxy.clone())
-        })
+        Self::custom(move |url| proxies.proxy_for(url)?.clone().ok())
     }
 }
 

@@ -148,6 +148,28 @@ fn a_proxy_of_each_kind_gets_the_connection() {
 }
 
 #[test]
+fn an_invalid_proxy_is_not_bypassed() {
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    server.set_nonblocking(true).unwrap();
+    // This address reaches the server, but does not count as loopback.
+    let url = format!("http://0.0.0.0:{}/", server.local_addr().unwrap().port());
+    for address in ["socks://me:secret@proxy:1080", "http://proxy:99999", "socks5://", "pro xy"] {
+        let variables = [("all_proxy".into(), address.into()), ("NO_PROXY".into(), "inside.test".into())];
+        let proxies = Proxies::new(&variables, &[]);
+        for direct in ["https://inside.test/", "http://127.0.0.1/"] {
+            proxies.check(&direct.parse().unwrap()).unwrap();
+        }
+        let client = HttpClient::new(Vec::new(), Duration::from_secs(2), 4).with_proxies(proxies);
+        let error = client.get(&url, "*/*", None).unwrap_err().to_string();
+        assert!(
+            error.starts_with("all_proxy is not the URL of a proxy") && !error.contains("secret"),
+            "{error}"
+        );
+    }
+    assert!(server.accept().is_err());
+}
+
+#[test]
 fn a_failing_proxy_is_reported() {
     let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let variables = [("HTTPS_PROXY".into(), format!("http://me:secret@{}", proxy.local_addr().unwrap()))];

@@ -78,6 +78,7 @@ impl HttpService for Transport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let has_range = request.headers().contains_key(RANGE);
         let request = Request::try_from(request.map(Body::wrap)).map_err(|error| self.unanswered(error))?;
+        self.proxies.check(request.url()).map_err(|why| HttpError::new(HttpErrorKind::Connect, why))?;
         let response = self.client.execute(request).await.map_err(|error| self.unanswered(error))?;
         let mut response = http::Response::<Body>::from(response);
         // rclone sends a range with the status of a whole object.
