@@ -21,7 +21,7 @@ use std::{
 use ottla_engine::settings::{BROKER, BrokerSettings, Setting, Value};
 use ottla_health::catalogue::{TOKEN_KEYS_MISSING, TOKEN_KEYS_OUTDATED};
 use ottla_kafka::{TokenCheck, TokenUser};
-use ottla_security::token::{self, Keys, Refusal, Rules};
+use ottla_security::token::{self, ANY_ISSUER, Keys, Refusal, Rules};
 use ottla_storage::{
     Clock,
     conditions::{Case, Cause, Conditions},
@@ -33,6 +33,7 @@ use self::source::{Source, SourceError};
 
 /// The setting with the address of the keys.
 pub const ADDRESS: &str = "sasl.oauthbearer.jwks.endpoint.url";
+const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
 /// How long a start waits for the keys of a server. Java's clients do not try again after a refusal, so it must wait a little.
 const START_WAIT_MAX: Duration = Duration::from_secs(2);
 
@@ -45,6 +46,12 @@ pub enum TokenError {
     /// Nothing could verify a token.
     #[error("OAUTHBEARER needs the address of the identity provider's keys")]
     Missing,
+    /// Every token of a provider names its issuer, so the broker would refuse them all.
+    #[error(
+        "an identity provider can sign the tokens of other organisations with the same keys. Set {ISSUER} to the claim iss of \
+         your tokens, or to {ANY_ISSUER} to accept every issuer"
+    )]
+    NoIssuer,
     /// The system refuses a thread.
     #[error("cannot start the thread that reads the keys: {0}")]
     Thread(#[from] io::Error),
@@ -67,6 +74,9 @@ pub fn checker(
     let first = matches!(source, Source::File(_)).then(|| source.read()).transpose()?;
     let report = KeyReport { conditions: conditions.clone(), subject: format!("listener {listener}") };
     let rules = rules(settings, has_certificates);
+    if matches!(source, Source::Https(..)) && rules.issuer.is_none() {
+        return Err(TokenError::NoIssuer);
+    }
     Ok(Arc::new(Tokens::start(source, first, rules, Pace::new(settings), clock, report)?))
 }
 
@@ -94,7 +104,7 @@ fn rules(settings: &BrokerSettings, has_certificates: bool) -> Rules {
             Some(Value::List(names)) => names,
             _ => Vec::new(),
         },
-        issuer: text(settings, "sasl.oauthbearer.expected.issuer"),
+        issuer: text(settings, ISSUER),
         user_claim: text(settings, "sasl.oauthbearer.sub.claim.name").unwrap_or_else(|| "sub".into()),
         user_prefix: value(settings, "sasl.oauthbearer.user.prefix").map(|it| it.to_string()),
         has_certificates,
@@ -378,6 +388,9 @@ mod tests {
         settings.apply(ADDRESS, "http://localhost/keys").unwrap();
         let error = checker(&settings).err().unwrap().to_string();
         assert!(error.contains("https://HOST/PATH"), "{error}");
+        let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+        settings.apply(ADDRESS, &format!("https://{}/keys", silent.local_addr().unwrap())).unwrap();
+        assert!(matches!(checker(&settings), Err(TokenError::NoIssuer)));
 
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("keys");

@@ -20,6 +20,9 @@ use crate::{SECURITY_TEXT_MAX, is_certificate_subject};
 /// The maximum length of a token in bytes.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 
+/// The value of [`Rules::issuer`] that accepts every token.
+pub const ANY_ISSUER: &str = "*";
+
 /// A user whose token was valid.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct TokenUser {
@@ -33,7 +36,7 @@ pub struct TokenUser {
 pub struct Rules {
     /// The recipients that a token may name. Without any, a token must name none.
     pub audiences: Vec<String>,
-    /// The issuer, if only one is accepted.
+    /// The issuer that a token must name, or [`ANY_ISSUER`]. Without it, a token must name none.
     pub issuer: Option<String>,
     /// The claim that holds the name of the user.
     pub user_claim: String,
@@ -78,8 +81,8 @@ pub fn check(token: &str, keys: &Keys, rules: &Rules, now_ms: i64) -> Result<Tok
     let claims = verify(token, keys)?;
     let expires_in = lifetime(&claims, rules.clock_skew, now_ms)?;
     check_audience(&claims, &rules.audiences)?;
-    if rules.issuer.as_deref().is_some_and(|issuer| claims.get("iss").and_then(Value::as_str) != Some(issuer))
-    {
+    let expected = rules.issuer.as_deref();
+    if expected != Some(ANY_ISSUER) && claims.get("iss").map(Value::as_str) != expected.map(Some) {
         return Err(Refusal::Issuer);
     }
     let name = claims.get(&rules.user_claim).and_then(Value::as_str).map(str::trim);
@@ -196,6 +199,8 @@ mod tests {
             Rules { audiences: vec!["x".into(), "kafka".into()], issuer: Some("me".into()), ..rules() };
         assert_eq!(changed(&strict, &json!({"aud": "kafka", "iss": "me"})), user("alice", 90));
         assert_eq!(changed(&strict, &json!({"aud": ["y", "kafka"], "iss": "me"})), user("alice", 90));
+        let lenient = Rules { issuer: Some(ANY_ISSUER.into()), ..rules() };
+        assert_eq!(changed(&lenient, &json!({"iss": "you"})), user("alice", 90));
     }
 
     #[test]
@@ -212,6 +217,7 @@ mod tests {
             (json!({"nbf": "now"}), Claim("nbf")),
             (json!({"aud": "kafka"}), Audience),
             (json!({"aud": []}), Audience),
+            (json!({"iss": "me"}), Issuer),
             (json!({"sub": null}), Claim("with the name of the user")),
             (json!({"sub": "  "}), Claim("with the name of the user")),
             (json!({"sub": 7}), Claim("with the name of the user")),
