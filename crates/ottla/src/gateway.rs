@@ -10,7 +10,7 @@ use std::{
 };
 
 use ottla_cli::{Context, Exit, Failure, Single};
-use ottla_engine::settings::BrokerSettings;
+use ottla_engine::{rules::exposes_passwords, settings::BrokerSettings};
 use ottla_gateway::{Config, Gateway, Links, TlsSource};
 use ottla_network::Tls;
 use ottla_outbound::Expiry;
@@ -61,7 +61,7 @@ pub struct Flags {
     /// Let everyone who reaches the gateway over the network act with its credentials
     #[arg(long)]
     allow_anonymous: bool,
-    /// Take passwords and records from the network without TLS, although the cluster has TLS
+    /// Take passwords from the network without TLS, and also records for a cluster with TLS
     #[arg(long)]
     allow_clear_text: bool,
 }
@@ -127,7 +127,10 @@ fn configure(Single { flags, options }: &Single<Flags>) -> Result<Config, Failur
         ));
     }
     let has_tls = !flags.set.is_empty();
-    if is_open && links.encrypts && !links.logs_in && !has_tls && !flags.allow_clear_text {
+    let allows_clear_text = flags.allow_clear_text;
+    let takes_login_from = move |address| allows_clear_text || !exposes_passwords(address, has_tls);
+    // Without TLS in the cluster, only a client's first login shows that there are passwords.
+    if links.encrypts && !links.logs_in && !takes_login_from(address.ip()) {
         let what =
             format!("the cluster has TLS, but clients would send their passwords to {address} in clear text");
         return Err(Failure::usage(what)
@@ -149,6 +152,7 @@ fn configure(Single { flags, options }: &Single<Flags>) -> Result<Config, Failur
         listeners: (0..=flags.broker_ports).map(|index| bind(address, index)).collect::<Result<_, _>>()?,
         advertise: flags.advertise.clone().map(|it| (it.host, it.port)),
         tls: tls.map(|tls| Box::new(move || tls.config()) as TlsSource),
+        takes_login_from: Box::new(takes_login_from),
         seeds: context.seeds,
         links,
         state: flags.state.clone().or(default_state),

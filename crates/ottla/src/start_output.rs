@@ -6,6 +6,7 @@ use ottla_cli::terminal::quoted;
 use ottla_engine::settings::Durability;
 use ottla_engine::{
     Broker, Topic, headroom,
+    rules::exposes_passwords,
     settings::{BROKER, Source},
 };
 use ottla_kafka::SaslMechanism;
@@ -219,8 +220,10 @@ fn warnings(server: &Description, broker: &Broker) -> impl Iterator<Item = &'sta
              SASL_SSL://HOST:PORT; see docs/run/security.md",
         ),
         (
-            public()
-                .any(|secured| secured.tls.is_none() && secured.security.mechanisms.iter().any(is_readable)),
+            listeners.iter().any(|(address, secured)| {
+                exposes_passwords(address.ip(), secured.tls.is_some())
+                    && secured.security.mechanisms.iter().any(is_readable)
+            }),
             "passwords or tokens cross the network in clear text. Use SASL_SSL instead of SASL_PLAINTEXT",
         ),
         (
@@ -244,7 +247,8 @@ fn mqtt_warnings(addresses: &[MqttAddress], broker: &Broker) -> impl Iterator<It
             "everyone who can reach this machine can publish and read all MQTT messages; see docs/use/mqtt.md",
         ),
         (
-            public().any(|it| !it.has_tls) && broker.security().checks_permissions(),
+            addresses.iter().any(|it| exposes_passwords(it.address.ip(), it.has_tls))
+                && broker.security().checks_permissions(),
             "MQTT passwords cross the network in clear text. Use --mqtt SASL_SSL://HOST:PORT",
         ),
         (

@@ -199,10 +199,12 @@ fn describe(wanted: SocketAddr, address: SocketAddr, access: &Access, port: Port
             " (from elsewhere only with https and a user; see registry.security)"
         }
         RemoteAccess::Tls => " (from elsewhere only with https and a user; see http.security)",
-        RemoteAccess::Encrypted if access.authenticates => " (from elsewhere only with https and a user)",
+        RemoteAccess::Encrypted | RemoteAccess::Open if access.authenticates => {
+            " (from elsewhere only with https and a user)"
+        }
         RemoteAccess::Encrypted => " (open to everyone who can reach this machine with https)",
-        RemoteAccess::Open if !access.authenticates => " (open to everyone who can reach this machine)",
-        _ => " (passwords can cross the network in clear text)",
+        RemoteAccess::Open => " (open to everyone who can reach this machine)",
+        RemoteAccess::Password => " (passwords can cross the network in clear text)",
     };
     format!("http://{}{note}", SocketAddr::new(dialled(wanted).ip(), address.port()))
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_engine::settings::BrokerSettings;
 use ottla_mqtt::{Route, Routes};
+use ottla_security::exposes_passwords;
 
 use super::{Config, ConfigError, Host, Listener, Place, Placed, listeners};
 
@@ -103,7 +104,7 @@ pub(super) fn check_clear_text(config: &Config, machine: &impl Host) -> Result<(
     for listener in config.listeners.iter().chain(&config.mqtt.listeners) {
         is_secured |= listener.authenticates(&config.settings_of(&listener.name)?);
     }
-    let is_readable = |it: &Listener| !it.protocol.tls && !it.address.ip().to_canonical().is_loopback();
+    let is_readable = |it: &Listener| exposes_passwords(it.address.ip(), it.protocol.tls);
     for address in config.settings.mqtt.listen.iter().filter(|it| is_secured && !it.contains("://")) {
         let given = Placed { value: address.clone(), place: place.clone() };
         if listeners::listeners(&[given], &config.settings, machine)?.iter().any(is_readable) {

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `acl` | permissions (ACLs) and the decisions that follow from them |
 //! | `flaw`, `subject` | the mistakes that keep a permission from matching |
+//! | `clear_text` | when a listener exposes passwords |
 //! | `network` | ranges of IP addresses |
 //! | `resource` | operations, resources and patterns of names |
 //! | `scram` | SCRAM (RFC 5802): stored credentials, and the server's side of an exchange |
@@ -19,6 +20,7 @@
 
 mod acl;
 mod certificate_name;
+mod clear_text;
 mod decoys;
 mod der;
 mod flaw;
@@ -34,6 +36,7 @@ pub mod token;
 
 pub use acl::{Acl, AclFilter, Acls, Client, NameFilter, Permission, Policy, Reason};
 pub use certificate_name::{InvalidRules, NameRules, distinguished_name};
+pub use clear_text::exposes_passwords;
 pub use decoys::Decoys;
 pub use flaw::Flaw;
 pub use network::Network;

@@ -43,6 +43,14 @@ pub(crate) fn of_refusal(refusal: Refusal) -> Reply {
         Refusal::NeedsOnlyTls(_) => {
             page("This address needs https", "<p>Begin the address with <code>https://</code>.</p>")
         }
+        Refusal::ExposesPassword(setting) => {
+            let body = format!(
+                "<p>This broker asks for a password, so begin the address with <code>https://</code>.</p>\
+                 <p>If the broker has no certificate, you can allow passwords in clear text, and restart it:</p>{}",
+                ways_to_set(setting, "password")
+            );
+            page("This address needs https", &body)
+        }
     };
     reply.with_status(Error::from(refusal).status)
 }

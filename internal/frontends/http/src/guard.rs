@@ -9,6 +9,7 @@ use hyper::{
     HeaderMap, Method, StatusCode,
     http::{request::Parts, uri::Authority},
 };
+use ottla_engine::rules::exposes_passwords;
 
 use crate::{peer::Peer, reply::Error};
 
@@ -26,7 +27,7 @@ pub enum RemoteAccess {
     Password,
     /// TLS.
     Encrypted,
-    /// The same as clients on this machine.
+    /// Nothing. If the broker asks for a user anyway, TLS must protect the password.
     Open,
 }
 
@@ -55,6 +56,7 @@ pub(crate) enum Refusal {
     /// With the narrowest setting that admits the request.
     NeedsTls(&'static str),
     NeedsOnlyTls(&'static str),
+    ExposesPassword(&'static str),
 }
 
 impl From<Refusal> for Error {
@@ -73,6 +75,10 @@ impl From<Refusal> for Error {
             )),
             Refusal::NeedsOnlyTls(setting) => Self::forbidden(format!(
                 "clients on other machines, behind a proxy or outside the container need https; see {setting}"
+            )),
+            Refusal::ExposesPassword(setting) => Self::forbidden(format!(
+                "this broker needs a user, so clients on other machines or outside the container need https. \
+                 Set {setting}=password to take passwords in clear text"
             )),
         }
     }
@@ -107,6 +113,9 @@ impl Access {
         match remote {
             RemoteAccess::Tls if !has_tls => Err(Refusal::NeedsTls(setting)),
             RemoteAccess::Encrypted if !has_tls => Err(Refusal::NeedsOnlyTls(setting)),
+            RemoteAccess::Open if self.authenticates && exposes_passwords(source, has_tls) => {
+                Err(Refusal::ExposesPassword(setting))
+            }
             RemoteAccess::Tls | RemoteAccess::Password => Ok(true),
             RemoteAccess::Encrypted | RemoteAccess::Open => Ok(self.authenticates),
         }
@@ -197,8 +206,9 @@ mod tests {
             (Access { metrics: Some(Open), ..Access::default() }, Some(("/metrics", false))),
             (Access { metrics: Some(Password), ..Access::default() }, Some(("/metrics", true))),
             (Access { registry: Some(Open), ..Access::default() }, Some(("/subjects", false))),
+            (Access { registry: Some(Open), authenticates: true, ..Access::default() }, None),
             (
-                Access { registry: Some(Open), authenticates: true, ..Access::default() },
+                Access { registry: Some(Password), authenticates: true, ..Access::default() },
                 Some(("/subjects", true)),
             ),
         ] {
@@ -279,7 +289,8 @@ mod tests {
             (Password, false, [Some(false), Some(true), Some(true)]),
             (Open, false, [Some(false); 3]),
             (Tls, true, [Some(true), None, Some(true)]),
-            (Open, true, [Some(true); 3]),
+            (Password, true, [Some(true); 3]),
+            (Open, true, [Some(true), None, Some(true)]),
         ] {
             let access = Access { remote, authenticates, ..Access::default() };
             let peers = [("::ffff:127.0.0.1", false), ("192.0.2.1", false), ("192.0.2.1", true)];

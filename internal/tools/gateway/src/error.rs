@@ -28,6 +28,10 @@ pub(crate) enum Error {
     OtherCluster(String),
     #[error("{0}")]
     Protocol(&'static str),
+    #[error(
+        "refused a login, because the password would cross the network in clear text: add --set ssl.keystore.location=FILE for TLS, or --allow-clear-text"
+    )]
+    ClearText,
     #[error("the gateway does not support {0} version {1}")]
     Unsupported(ApiKey, i16),
     #[error("invalid message: {0}")]

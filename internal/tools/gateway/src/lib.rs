@@ -34,4 +34,4 @@ mod translation;
 
 pub use ottla_client::link::Links;
 pub use server::{Config, Gateway};
-pub use shared::TlsSource;
+pub use shared::{LoginRule, TlsSource};

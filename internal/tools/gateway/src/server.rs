@@ -14,7 +14,7 @@ use crate::{
     memory::Memory,
     notices::Notices,
     session,
-    shared::{Shared, TlsSource},
+    shared::{LoginRule, Shared, TlsSource},
     translation::Translator,
 };
 
@@ -30,6 +30,8 @@ pub struct Config {
     pub advertise: Option<(String, u16)>,
     /// TLS for clients.
     pub tls: Option<TlsSource>,
+    /// The gateway ends any other login before the client sends its password.
+    pub takes_login_from: LoginRule,
     /// Some brokers of the cluster, as `host:port`.
     pub seeds: Vec<String>,
     /// TLS and credentials for the cluster. Every client acts with these credentials.
@@ -54,7 +56,7 @@ impl Gateway {
     /// # Errors
     /// The file of ports or a listener is unusable, or there are fewer than two listeners.
     pub fn new(config: Config) -> io::Result<Self> {
-        let Config { advertise, tls, seeds, links, state, .. } = config;
+        let Config { advertise, tls, takes_login_from, seeds, links, state, .. } = config;
         let mut listeners = Vec::new();
         let mut addresses = Vec::new();
         for listener in config.listeners {
@@ -71,7 +73,16 @@ impl Gateway {
         let translator = Translator::new(memory.translations.clone());
         Ok(Self {
             listeners,
-            shared: Arc::new(Shared { addresses, advertise, tls, cluster, memory, translator, notices }),
+            shared: Arc::new(Shared {
+                addresses,
+                advertise,
+                tls,
+                takes_login_from,
+                cluster,
+                memory,
+                translator,
+                notices,
+            }),
         })
     }
 

@@ -74,7 +74,7 @@ pub fn read(container: &Container, arguments: &[String], findings: &mut Findings
     }
     settings.set_default("node.id", "0");
     add_listeners(&flags, has_sasl, &mut settings);
-    add_registry(&flags, &mut settings);
+    add_registry(&flags, has_sasl, &mut settings);
     refuse_other_nodes(&flags, findings);
     if flags.values("--pandaproxy-addr").next().is_some() {
         findings.warn("--pandaproxy-addr has no effect: Ottla lacks Redpanda's HTTP Proxy, and has its own API on port 9080".into());
@@ -318,8 +318,8 @@ fn add_listeners(flags: &Flags<'_>, has_sasl: bool, settings: &mut Settings) {
     }
 }
 
-/// Redpanda always serves its registry, and asks for no password.
-fn add_registry(flags: &Flags<'_>, settings: &mut Settings) {
+/// Redpanda always serves its registry, without TLS. With SASL, Ottla's registry takes the same passwords as its listeners.
+fn add_registry(flags: &Flags<'_>, has_sasl: bool, settings: &mut Settings) {
     const FLAG: &str = "--schema-registry-addr";
     let addresses = flags.addresses(FLAG, "REDPANDA_SCHEMA_REGISTRY_ADDRESS", "8081");
     let addresses = addresses.iter().map(|Address { host, port, .. }| {
@@ -329,7 +329,7 @@ fn add_registry(flags: &Flags<'_>, settings: &mut Settings) {
     });
     settings.set("registry.listen", Vec::from_iter(addresses).join(","), Origin::Flag(FLAG.into()));
     settings.set_default("registry.listen", ":8081");
-    settings.set_default("registry.security", "none");
+    settings.set_default("registry.security", if has_sasl { "password" } else { "none" });
 }
 
 const ONE_NODE: &str = "Ottla runs as one node: keep one service, without seeds";

@@ -15,6 +15,9 @@ pub(super) async fn serve(connection: &mut Connection, call: &Call, head: Head) 
     if connection.shared.cluster.links.logs_in {
         return Err(Error::Protocol("the client tries to log in, but this gateway logs in for its clients"));
     }
+    if !(connection.shared.takes_login_from)(connection.client_address) {
+        return Err(Error::ClearText);
+    }
     connection.has_login = true;
     connection.pass_request(head).await?;
     let response = connection.response(call).await?;

@@ -23,6 +23,7 @@ impl Running {
             listeners: (0..4).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect(),
             advertise: None,
             tls: None,
+            takes_login_from: Box::new(|_| true),
             seeds: vec![seed.to_string()],
             links: links(&[]),
             state: None,

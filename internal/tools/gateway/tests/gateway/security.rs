@@ -63,6 +63,17 @@ fn the_cluster_checks_the_login_and_the_permissions_of_each_client() {
 }
 
 #[test]
+fn a_login_that_would_expose_its_password_ends_at_the_handshake() {
+    let broker = security().start();
+    let gateway = Running::start(broker.address(), |it| it.takes_login_from = Box::new(|_| false));
+    for version in [0, 1] {
+        let mut client = gateway.client(0);
+        client.call(0, &ApiVersionsRequest::default());
+        assert!(client.try_call(version, &new!(SaslHandshakeRequest { mechanism: "PLAIN".into() })).is_err());
+    }
+}
+
+#[test]
 fn the_gateway_logs_in_and_renews_its_session_with_tls_on_both_sides() {
     let inner = Authority::new();
     let outer = Authority::new();
