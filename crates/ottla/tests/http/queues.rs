@@ -195,6 +195,10 @@ pub fn check_continues(web: &Web) {
 fn the_backlog_is_the_lag_and_can_be_reset() {
     let web = Web::start(&[]);
     let member = fill(&web, "share.retry.backoff.ms=0");
+    assert_eq!(
+        web.get("/api/v1/topics/later/deletion")["warnings"][1],
+        "Deleting topic later cancels its scheduled records, so they never arrive. Waiting records: 3."
+    );
     let group = web.get(GROUP);
     let offset = web.get(&format!("{GROUP}/offsets"))["items"][0].take();
     assert_eq!(json!([group["type"], group["lag"], group["in_flight"]]), json!(["share", 2, 2]));

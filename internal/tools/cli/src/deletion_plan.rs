@@ -8,15 +8,20 @@ use std::{
     time::Duration,
 };
 
-use ottla_client::{Admin, admin::OffsetSpec};
-use ottla_health::deletion::{Contents, GroupPosition, Loss, Partition, Plan};
-use tokio::time::timeout;
+use ottla_client::{
+    Admin,
+    admin::{GroupListing, OffsetSpec},
+};
+use ottla_health::deletion::{Contents, GroupPosition, Loss, Partition, Plan, cancellation};
+use ottla_text::amounts::counted;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
     cluster,
     failure::Result,
     group::lag,
     lookup, position,
+    queue::waiting,
     terminal::{Consent, note},
 };
 
@@ -46,36 +51,58 @@ pub async fn confirm(
     Ok(())
 }
 
-/// Shows and confirms the deletion of the records of these topics. `kept_from` gives the first offset that stays, if any does.
-pub async fn confirm_request(
+/// Shows and confirms the deletion of topics. `sources` are those that can have scheduled records, each with whether it has a schedule now.
+pub async fn confirm_deletion(
     admin: &Admin,
     topics: &[&str],
-    kept_from: &dyn Fn(&str, i32) -> Option<i64>,
+    sources: &[(&str, bool)],
     question: &str,
     consent: Consent,
 ) -> Result {
-    if consent.is_given() {
-        return Ok(());
-    }
-    let look = async || of_request(admin, topics, kept_from).await;
+    let look = async || {
+        let mut plan = match consent.is_given() {
+            true => Plan::default(),
+            false => of_request(admin, topics, &|_, _| None).await,
+        };
+        let deadline = Instant::now() + PATIENCE;
+        // Records can outlive their schedule. With `--yes`, no answer depends on such a rare case.
+        for &(topic, has_schedule) in sources.iter().filter(|it| it.1 || !consent.is_given()) {
+            let count = timeout_at(deadline, waiting::count(admin, topic)).await.ok().flatten();
+            plan.effects.extend(cancellation(topic, count.or((!has_schedule).then_some(0))));
+        }
+        plan
+    };
     let plan = look().await;
     show(&plan);
     confirm(plan, question, consent, look).await
 }
 
-/// The plan of [`confirm_request`].
+/// Shows and confirms the deletion of records. `kept_from` gives the first offset that stays, if any does.
+/// With `--yes`, it shows only the unfinished jobs that go.
+pub async fn confirm_cuts(
+    admin: &Admin,
+    topics: &[&str],
+    kept_from: &dyn Fn(&str, i32) -> Option<i64>,
+    consent: Consent,
+) -> Result {
+    if consent.is_given() {
+        // The user has agreed, so missing facts must not stop the deletion.
+        let _ = timeout(PATIENCE, note_lost_jobs(admin, topics, kept_from)).await;
+        return Ok(());
+    }
+    let look = async || of_request(admin, topics, kept_from).await;
+    let plan = look().await;
+    show(&plan);
+    confirm(plan, "Delete these records?", consent, look).await
+}
+
+/// The plan for deleting the records of these topics. `kept_from` gives the first offset that stays, if any does.
 pub async fn of_request(
     admin: &Admin,
     topics: &[&str],
     kept_from: &dyn Fn(&str, i32) -> Option<i64>,
 ) -> Plan {
-    let mut all = observe(admin, &Vec::from_iter(topics.iter().map(|it| (*it, None)))).await;
-    for Contents { topic, partitions, .. } in &mut all {
-        for (partition, number) in partitions.iter_mut().flatten().zip(0..) {
-            partition.kept_from = kept_from(topic, number);
-        }
-    }
-    with_groups(admin, all.iter().map(Loss::of_request).collect()).await
+    with_groups(admin, losses(admin, topics, kept_from).await).await
 }
 
 /// The contents of topics, in the same order. A topic with a time keeps the records from that time on.
@@ -93,6 +120,33 @@ pub async fn with_groups(admin: &Admin, losses: Vec<Loss>) -> Plan {
         plan.lacks_groups |= !matches!(added, Ok(Ok(())));
     }
     plan
+}
+
+async fn losses(admin: &Admin, topics: &[&str], kept_from: &dyn Fn(&str, i32) -> Option<i64>) -> Vec<Loss> {
+    let mut all = observe(admin, &Vec::from_iter(topics.iter().map(|it| (*it, None)))).await;
+    for Contents { topic, partitions, .. } in &mut all {
+        for (partition, number) in partitions.iter_mut().flatten().zip(0..) {
+            partition.kept_from = kept_from(topic, number);
+        }
+    }
+    all.iter().map(Loss::of_request).collect()
+}
+
+async fn note_lost_jobs(
+    admin: &Admin,
+    topics: &[&str],
+    kept_from: &dyn Fn(&str, i32) -> Option<i64>,
+) -> Result {
+    let mut queues = admin.list_groups().await?.groups;
+    queues.retain(|it| it.group_type.as_deref() == Some("share"));
+    if queues.is_empty() {
+        return Ok(());
+    }
+    let mut plan = Plan::new(losses(admin, topics, kept_from).await);
+    for (queue, count) in add_readers(admin, &queues, &mut plan).await? {
+        note(&format!("warning: this deletes up to {} of queue {queue}.", counted(count, "unfinished job")));
+    }
+    Ok(())
 }
 
 async fn ask_leaders(admin: &Admin, wanted: &[(&str, Option<i64>)]) -> Result<HashMap<String, Contents>> {
@@ -133,17 +187,29 @@ async fn ask_leaders(admin: &Admin, wanted: &[(&str, Option<i64>)]) -> Result<Ha
 async fn add_groups(admin: &Admin, plan: &mut Plan) -> Result {
     let list = admin.list_groups().await?;
     plan.lacks_groups = !list.failures.is_empty();
-    for (group, summary) in list.groups.iter().zip(lag::of_listed(admin, &list.groups).await?) {
+    add_readers(admin, &list.groups, plan).await.map(drop)
+}
+
+/// Returns the groups that lose unread records, with their numbers.
+async fn add_readers<'a>(
+    admin: &Admin,
+    groups: &'a [GroupListing],
+    plan: &mut Plan,
+) -> Result<Vec<(&'a str, u64)>> {
+    let mut losers = Vec::new();
+    for (group, summary) in groups.iter().zip(lag::of_listed(admin, groups).await?) {
         let Ok(lag::Summary { progress, .. }) = summary else {
             plan.lacks_groups = true;
             continue;
         };
+        let mut unread = 0_u64;
         for topic in BTreeSet::from_iter(progress.keys().map(|it| &it.0)) {
-            plan.add_reader(&group.id, topic, &|partition| {
+            unread = unread.saturating_add(plan.add_reader(&group.id, topic, &|partition| {
                 let found = progress.get(&(Arc::clone(topic), partition as i32)).cloned().unwrap_or_default();
                 GroupPosition { offset: found.committed, backlog: found.backlog }
-            });
+            }));
         }
+        losers.extend((unread > 0).then_some((&*group.id, unread)));
     }
-    Ok(())
+    Ok(losers)
 }

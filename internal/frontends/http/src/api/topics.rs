@@ -10,11 +10,13 @@ use hyper::StatusCode;
 use ottla_engine::{
     CreateError, Topic, TopicRequest, alter_topic, begin_deleting_topics,
     lag::Total,
+    queues::delivery::ScheduleError,
     rules::{Operation, ResourceKind},
     settings::{TOPIC, describe_topic, letter_group, schedule_target},
 };
-use ottla_health::deletion::Plan;
+use ottla_health::deletion::{Plan, cancellation};
 use ottla_monitor::{Extent, Others, Survey};
+use ottla_operator::ScheduleCall;
 use ottla_storage::{Log, Shard};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -204,7 +206,15 @@ fn find_deletable(request: &Request) -> Result<Arc<Topic>, Error> {
 
 async fn plan_deletion(request: &Request, topic: &Topic) -> Plan {
     let found = deletion_plan::look_up(request.broker(), &[topic], &Detail::None).await;
-    deletion_plan::of_all_records(request, topic, &found).await
+    let mut plan = deletion_plan::of_all_records(request, topic, &found).await;
+    let call = ScheduleCall { topic: topic.name.to_string(), limit: Some(1), ..ScheduleCall::default() };
+    let waiting = match request.broker().delivery().answer_schedule_call(&call).await {
+        Ok(page) => page["waiting"].as_u64().filter(|_| page["incomplete"].is_null()),
+        Err(ScheduleError::NoSchedule(_)) => Some(0),
+        Err(_) => topic.settings.schedule_target.is_none().then_some(0),
+    };
+    plan.effects.extend(cancellation(&topic.name, waiting));
+    plan
 }
 
 /// A topic on which the user has this permission.

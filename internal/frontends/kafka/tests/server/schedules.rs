@@ -239,6 +239,15 @@ fn records_follow_a_corrected_target_and_go_with_their_topics() {
         delete(&mut client, topic);
         assert_eq!(waiting(&broker), left);
     }
+
+    create(&mut client, "target", 1);
+    for name in ["deleted", "kept"] {
+        let source = create_with(&mut client, name, 1, &[("schedule.target", "target")]);
+        produce(&mut client, 9, &source, 0, &scheduled(&[(None, name, NEVER)]));
+    }
+    assert!(eventually(|| waiting(&broker) == 2));
+    delete(&mut client, "deleted");
+    assert_eq!(waiting(&broker), 1);
 }
 
 #[test]
@@ -370,7 +379,7 @@ fn the_sources_of_one_missing_target_keep_their_records_apart() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     assert!(eventually(|| runtime.block_on(broker.broker().storage().groups().routes()).unwrap().is_empty()));
     assert_eq!(records(&mut client, "missing", 1), ["patient"]);
-    assert_eq!(records(&mut client, "now", 4001), ["later"; 4001]);
+    assert_eq!(bounds(&broker, "missing", 0).high_watermark.0, 1);
 }
 
 #[test]

@@ -95,17 +95,13 @@ pub async fn cancel(CancelFlags { jobs, all, consent }: CancelFlags, context: &C
     context.print_changes(&table, |row| format!("Cancelled {} of {}.", counted(cancelled, "job"), row[0]))
 }
 
-/// Warns unless the broker knows that a deleted topic with a schedule has left no jobs.
-pub async fn warn_after_deletion(admin: &Admin, topic: &str) {
+/// The number of a topic's waiting jobs. `None` if the broker does not tell all of them.
+pub async fn count(admin: &Admin, topic: &str) -> Option<u64> {
     let call = ScheduleCall { topic: topic.into(), limit: Some(1), ..ScheduleCall::default() };
-    let count = match ask::<ScheduledPage>(admin, &call).await {
-        Ok(answer) => format!(" ({})", answer.waiting),
-        Err(failure) if failure.exit == Exit::NotFound => return,
-        Err(_) => String::new(),
-    };
-    terminal::note(&format!(
-        "warning: the scheduled jobs of {topic}{count} still arrive; `ottla queue cancel {topic} --all` cancels them"
-    ));
+    match ask::<ScheduledPage>(admin, &call).await {
+        Ok(page) => page.incomplete.is_none().then_some(page.waiting),
+        Err(failure) => (failure.exit == Exit::NotFound).then_some(0),
+    }
 }
 
 impl Selection {

@@ -39,8 +39,7 @@ pub(super) async fn run(admin: &Admin, flags: DeleteRecords, context: &Context) 
         _ => None,
     };
     let topics = Vec::from_iter([&*flags.topic].into_iter().chain(view.as_deref()));
-    deletion_plan::confirm_request(admin, &topics, &kept_from, "Delete these records?", flags.consent)
-        .await?;
+    deletion_plan::confirm_cuts(admin, &topics, &kept_from, flags.consent).await?;
     // The response has no message.
     let explained = |error: ottla_client::Error| {
         match (error.code_name(), &view, flags.view_before) {

@@ -18,7 +18,6 @@ use crate::{
     failure::{Failure, Result},
     lookup,
     position::{self, Position},
-    queue::waiting::warn_after_deletion,
     retention,
     table::{Table, row},
     terminal::{self, Consent},
@@ -260,12 +259,11 @@ async fn delete(admin: &Admin, flags: Delete, context: &Context) -> Result {
     let all = Vec::from_iter(flags.topics.iter().cloned().chain(views));
     let all = lookup::distinct(&all);
     let question = format!("Delete {} with all records?", all.join(", "));
-    deletion_plan::confirm_request(admin, &all, &|_, _| None, &question, flags.consent).await?;
+    let has_schedule = |index| setting(index, lookup::SCHEDULE_TARGET).is_some_and(|it| !it.is_empty());
+    let sources = Vec::from_iter(names.iter().enumerate().map(|(index, name)| (*name, has_schedule(index))));
+    deletion_plan::confirm_deletion(admin, &all, &sources, &question, flags.consent).await?;
     let mut table = Table::new(&["topic"]);
-    for (index, (name, result)) in admin.delete_topics(names).await?.into_iter().enumerate() {
-        if result.is_ok() && setting(index, lookup::SCHEDULE_TARGET).is_some() {
-            warn_after_deletion(admin, &name).await;
-        }
+    for (name, result) in admin.delete_topics(names).await? {
         match result {
             Ok(()) => table.push(row![name]),
             Err(error) if flags.if_exists && error.kind() == ErrorKind::UnknownTopic => {}

@@ -9,9 +9,8 @@ use ottla_engine::{
 };
 use ottla_protocol::{
     ErrorCode,
-    messages::{
-        delete_topics::DeleteTopicsRequest,
-        incremental_alter_configs::{AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest},
+    messages::incremental_alter_configs::{
+        AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
     },
 };
 use ottla_testing_internal::{TestClient, eventually};
@@ -67,7 +66,7 @@ impl UserSessions {
 }
 
 #[test]
-fn scheduled_records_wait_while_their_owner_is_denied_also_after_their_topic_is_deleted() {
+fn scheduled_records_wait_while_their_owner_is_denied() {
     let mut sessions = UserSessions::new();
     let needs = [(Read, Topic, "later"), (Write, Topic, "now"), (Create, Topic, "later")];
     sessions.grant(&needs);
@@ -76,7 +75,6 @@ fn scheduled_records_wait_while_their_owner_is_denied_also_after_their_topic_is_
     sessions.grant(&needs[..1]);
     produce(&mut sessions.admin, 9, &later, 0, &batch(&["a"]));
     sessions.await_denial("schedule-blocked", "Write");
-    sessions.admin.call(4, &DeleteTopicsRequest { topic_names: vec!["later".into()], ..Default::default() });
     sessions.grant(&needs[1..]);
     sessions.await_denial("schedule-blocked", "Read");
     assert_eq!(sessions.end_of("now"), 0);
