@@ -9,9 +9,10 @@ use std::{
 };
 
 use ottla_cli::{
-    Format,
+    Failure, Format,
     password::{self, PasswordError},
-    user::{Command, Outcome, warn_of_prefix},
+    terminal::Consent,
+    user::{Command, Outcome, confirm_takeover, warn_of_prefix},
 };
 use ottla_engine::{
     SECURITY_TEXT_MAX, USERS_MAX, note_offline_removal, offline_removals,
@@ -51,6 +52,8 @@ enum UserError {
     NotRunning,
     #[error("lock, --client-config and --topic need a running broker: start it, and leave out --data")]
     NeedsBroker,
+    #[error("{}", .0.message)]
+    Unconfirmed(Failure),
     #[error("the system refused a resource: {0}")]
     System(#[from] io::Error),
 }
@@ -62,6 +65,7 @@ impl UserError {
             Self::Name | Self::ReservedName(_) | Self::Password(_) | Self::NotRunning | Self::NeedsBroker => {
                 exit::USAGE
             }
+            Self::Unconfirmed(failure) => failure.exit as u8,
             Self::Unknown(_) => exit::NOT_FOUND,
             Self::Full | Self::System(_) => exit::FAILED,
         }
@@ -77,7 +81,7 @@ pub fn run(command: &Command, data: &Path, format: Format) -> ExitCode {
         runtime.block_on(async {
             match command {
                 Command::Add { program, .. } if program.needs_broker() => Err(UserError::NeedsBroker),
-                Command::Add { name, .. } => add(name, data).await,
+                Command::Add { name, program, .. } => add(name, data, program.consent).await,
                 Command::Remove { name, .. } => remove(name, data).await,
                 Command::List => list(data).await,
                 Command::Disconnect { .. } => Err(UserError::NotRunning),
@@ -95,11 +99,12 @@ pub fn run(command: &Command, data: &Path, format: Format) -> ExitCode {
             let _ = io::stdout().write_all(outcome.render(format).as_bytes());
             ExitCode::SUCCESS
         }
+        Err(UserError::Unconfirmed(failure)) => ExitCode::from(failure.report() as u8),
         Err(error) => fail(error.exit_code(), error),
     }
 }
 
-async fn add(name: &str, data: &Path) -> Result<Outcome, UserError> {
+async fn add(name: &str, data: &Path, consent: Consent) -> Result<Outcome, UserError> {
     if name.is_empty() || name.len() > SECURITY_TEXT_MAX || name.chars().any(char::is_control) {
         return Err(UserError::Name);
     }
@@ -121,9 +126,7 @@ async fn add(name: &str, data: &Path) -> Result<Outcome, UserError> {
     // Only a running broker knows whether it takes tokens or certificates.
     if !exists && has_allows(&stored, name) && !offline_removals(state.stores()).await?.contains(&name.into())
     {
-        eprintln!(
-            "warning: {name} gets the permissions that this name already has, even if they were meant for a token or a certificate."
-        );
+        confirm_takeover(name, consent).map_err(UserError::Unconfirmed)?;
     }
     let credentials = credentials(&password, &SystemRandom::open()?);
     let rows = credentials.iter().map(|it| user_row(name, it)).collect();

@@ -161,7 +161,7 @@ fn secure(flags: &Flags, address: &HostPort) -> Result<Vec<String>, Failure> {
     });
     let how = if person.is_some() { ", without sudo" } else { "" };
     lines.push(format!("Then add a user for each program{how}:"));
-    lines.push("  ottla user add shop --topic orders --client-config java > shop.properties".into());
+    lines.push("  ottla user add shop --topic orders --client-config java --save shop.properties".into());
     if !flags.service && Path::new(SERVICE_DIR).exists() {
         lines.push(
             "\nThe service ottla is unchanged. To secure it, run this command with sudo and --service."

@@ -38,15 +38,27 @@ fn a_program_reaches_a_secured_broker_with_its_printed_configuration() {
 
     shell.check(
         "ottla user add shop --topic orders --client-config java > java; ls -l java | cut -c1-10",
-        "Added shop.\nshop may produce to orders, and consume in the group shop.\n-rw-------",
+        "Added shop.\nshop may produce to orders, and consume in the group shop.\n-r--------",
     );
     shell.check("echo tea | ottla produce orders -F java", "Wrote 1 record to orders.");
     shell.check("ottla topic delete orders -y -F java 2>/dev/null", "[exit 7]");
     shell.check(
-        "ottla user add shop --client-config java",
+        "ottla user add shop --client-config java --save java",
         "ottla: nothing was changed\n  shop exists. [..] Confirm with --yes.\n[exit 6]",
     );
+    shell.check(
+        "ottla user add other --client-config java --save java",
+        "ottla: nothing was changed\n  java may have the only copy of a password. [..]\n[exit 6]",
+    );
+    shell.check(
+        "ottla user add shop --client-config java --save missing/java --yes",
+        "ottla: cannot write missing/java: [..]\n[exit 1]",
+    );
     shell.check("ottla consume orders -n 1 -F java", "tea");
+    shell.check(
+        "ottla user add shop --client-config java --save java --yes; ls -l java* | cut -c1-10; ottla consume orders -n 1 -F java",
+        "Changed the password of shop.\n-rw-------\ntea",
+    );
 
     shell.check("ottla user add till -t orders --client-config librdkafka > kcat 2>/dev/null", "");
     shell.check("ottla consume orders -n 1 -F kcat", "tea");
@@ -63,7 +75,7 @@ fn a_program_reaches_a_secured_broker_with_its_printed_configuration() {
         shell.check(
             &format!(
                 r#"ottla user add till --client-config {kind} --yes >kafka.go 2>err
-                password=$(sed -n 's/.*KAFKA_PASSWORD with //p' err); grep -cF -e "$password" kafka.go
+                password=$(sed -n 's/.*KAFKA_PASSWORD=//p' err); grep -cF -e "$password" kafka.go
                 grep -c 'Getenv("KAFKA_PASSWORD")' kafka.go; ottla consume orders -n 1 -F kcat -X "sasl.password=$password""#
             ),
             "0\n1\ntea",
@@ -82,8 +94,8 @@ fn a_program_reaches_a_secured_broker_with_its_printed_configuration() {
         "ottla: the broker has no fixed port for MQTT\n  Add [..]\nadmin odd shop till",
     );
     shell.check(
-        "echo 'secret ' | ottla user add User:x --client-config librdkafka --ask-password 2>&1 | grep ^warning",
-        "warning: [..] User:User:x in permissions. [..]\nwarning: the password begins or ends with a space, [..]",
+        "echo 'secret ' | ottla user add User:x --client-config librdkafka --ask-password",
+        "warning: [..] User:User:x in permissions. [..]\nottla: nothing was changed\n  The password begins or ends with a space. [..]\n[exit 6]",
     );
     shell.check(
         "echo secret | ottla user add lamp -t 'mqtt:lamps/#'",

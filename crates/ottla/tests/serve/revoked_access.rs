@@ -226,6 +226,9 @@ fn a_new_user_takes_the_allows_of_a_token_only_after_a_confirmation() {
         ottla user add sam <p 2>log; echo $?; ottla user add sam --yes <p"#,
         "6\n6\nAdded sam.",
     );
+    run(&web, "ottla acl add --user tom --operation read --topic salaries");
+    let add = "echo a | ottla user add tom --data $DATA";
+    restart(web, &format!("{{ {add} || [ $? = 6 ]; }} 2>&1 | grep 'Confirm with --yes' && {add} --yes"));
 }
 
 #[test]

@@ -13,7 +13,7 @@ use crate::{
     operator,
 };
 
-/// Source code goes into repositories, so a file of Go takes the password from this variable.
+/// Source code goes into repositories, so generated Go code reads the password from this variable.
 pub(crate) const PASSWORD_VARIABLE: &str = "KAFKA_PASSWORD";
 const PEM_FILE_HINT: &str = "Name a PEM file with the broker's authority: -X ssl.ca.location=FILE.";
 
@@ -24,7 +24,7 @@ pub enum ClientKind {
     Java,
     /// Properties for kcat, and for Confluent's clients for Python, Go, .NET and JavaScript
     Librdkafka,
-    /// A file of Go for sarama. It reads the password from KAFKA_PASSWORD
+    /// Go source code for sarama. It reads the password from KAFKA_PASSWORD
     Sarama,
     /// The same for franz-go
     FranzGo,
@@ -141,7 +141,7 @@ impl ClientConfig {
         lines
     }
 
-    /// The start of a file of Go that imports these modules.
+    /// The start of a Go source file that imports these modules.
     fn go_header(&self, modules: &[&str]) -> Vec<String> {
         let mut lines = vec!["package main\n\nimport (".to_owned()];
         lines.extend(self.authorities.as_ref().map(|_| "\t\"crypto/tls\"\n\t\"crypto/x509\"".into()));
@@ -260,7 +260,7 @@ fn not_pem() -> Failure {
     Failure::usage("this kind of program needs the trusted certificates in a PEM file").hint(PEM_FILE_HINT)
 }
 
-/// A string of JSON is also a string of Go.
+/// A Go string literal. Go accepts the quotes and escapes of JSON.
 fn go_string(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }

@@ -15,6 +15,7 @@ mod children;
 mod client_config;
 mod cluster;
 pub mod config;
+mod config_file;
 pub mod consume;
 mod deletion_plan;
 pub mod doctor;

@@ -1,6 +1,9 @@
 //! `ottla user`, through a running cluster. The binary handles `--data`, because only it can open a data directory.
 
-use std::path::PathBuf;
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
 
 use ottla_client::{
     Admin, ErrorKind, KafkaBuilder,
@@ -13,6 +16,7 @@ use serde_json::Value;
 
 use crate::{
     client_config::{ClientConfig, ClientKind, PASSWORD_VARIABLE},
+    config_file::StagedFile,
     context::Context,
     failure::{Exit, Failure, Result},
     grant::Grant,
@@ -87,6 +91,9 @@ pub struct ProgramFlags {
     /// Generate the password, and print the configuration that the user's program needs
     #[arg(long, value_name = "CLIENT")]
     client_config: Option<ClientKind>,
+    /// With --client-config, write the configuration to this file instead of printing it. Asks before it replaces a file
+    #[arg(long, value_name = "FILE", requires = "client_config")]
+    save: Option<PathBuf>,
     /// With --client-config, ask for the password or read it, instead of generating it
     #[arg(long, requires = "client_config")]
     ask_password: bool,
@@ -96,8 +103,9 @@ pub struct ProgramFlags {
     /// Allow the user to consume those topics in this group. Can be repeated [default: the name of the user]
     #[arg(long, short, requires = "topic")]
     group: Vec<String>,
+    /// Also for `--data`.
     #[command(flatten)]
-    consent: terminal::Consent,
+    pub consent: terminal::Consent,
 }
 
 impl ProgramFlags {
@@ -174,6 +182,13 @@ pub fn warn_of_prefix(name: &str) {
              You probably want the name {plain}."
         ));
     }
+}
+
+/// Asks before a new user gets the Allows that its name already has.
+pub fn confirm_takeover(name: &str, consent: terminal::Consent) -> Result {
+    consent.ask(&format!(
+        "{name} has permissions that may belong to a token or a certificate. Give them to this password, and lock that client out?"
+    ))
 }
 
 /// Runs a subcommand.
@@ -302,7 +317,7 @@ async fn add(
     admin: &Admin,
     context: &Context,
 ) -> Result {
-    let ProgramFlags { client_config, ask_password, topic: topics, group: groups, consent } = flags;
+    let ProgramFlags { client_config, save, ask_password, topic: topics, group: groups, consent } = flags;
     let exists = present.is_some();
     let grant = (!topics.is_empty()).then(|| Grant::new(&name, client_config, topics, groups)).transpose()?;
     if let Some(grant) = &grant {
@@ -310,9 +325,7 @@ async fn add(
     }
     let acls = grant.as_ref().map(Grant::acls).transpose()?;
     if !exists && check_new_user(admin, &name).await? {
-        consent.ask(&format!(
-            "{name} has permissions that may belong to a token or a certificate. Give them to this password, and lock that client out?"
-        ))?;
+        confirm_takeover(&name, consent)?;
     }
     warn_of_prefix(&name);
     let config = match client_config {
@@ -332,6 +345,23 @@ async fn add(
         }
         password::generate().map_err(Failure::other)?
     };
+    if client_config == Some(ClientKind::Librdkafka) && password.trim_matches(' ') != password {
+        consent.ask(
+            "The password begins or ends with a space. Programs drop that when they read this file, so they must set \
+             sasl.password themselves. Use this password?",
+        )?;
+    }
+    let text = config.as_ref().map(|config| config.render(&name, &password));
+    let staged = match save.as_deref().zip(text.as_deref()) {
+        Some((path, text)) => {
+            if fs::metadata(path).is_ok_and(|it| it.is_file() && it.len() > 0) {
+                consent
+                    .ask(&format!("{} may have the only copy of a password. Replace it?", path.display()))?;
+            }
+            Some((path, StagedFile::write(path, text).map_err(|error| unwritable(path, &error))?))
+        }
+        None => None,
+    };
     let is_unchanged = match present.filter(|_| reads_password && !rotate) {
         Some(user) => matches!(try_password(context, user, &password).await, Ok(Some(true))),
         None => false,
@@ -342,12 +372,6 @@ async fn add(
         // A failure must not keep the command from printing a generated password.
         context.check(end_old_logins(admin, &name).await);
     }
-    if client_config == Some(ClientKind::Librdkafka) && password.trim_matches(' ') != password {
-        terminal::note(
-            "warning: the password begins or ends with a space, which programs drop when they read this file. \
-             Choose another password, or set sasl.password in the program.",
-        );
-    }
     // The password is printed before the permissions can fail, because nobody can read it later.
     let outcome = match present {
         None => Outcome::Added(name.clone()),
@@ -355,31 +379,43 @@ async fn add(
         Some(_) => Outcome::Changed(name.clone()),
     };
     let done = outcome.clone().render(Format::Table).trim_end().to_owned();
-    match config.as_ref().map(|config| config.render(&name, &password)) {
+    let repeat = format!("{done} To get its configuration, repeat the command with --yes.");
+    let is_source_code = client_config.is_some_and(ClientKind::is_source_code);
+    match text {
         None => terminal::print(&outcome.render(context.format)).map_err(|failure| {
             failure.hint(format!("{done}{}", if acls.is_some() { " It got no permissions." } else { "" }))
         })?,
         Some(text) => {
             let is_json = context.format == Format::Json;
-            let text = match is_json {
-                true => {
-                    Table::of(&["user", "password", "config"], [row![name.clone(), password.clone(), text]])
-                        .render(Format::Json)
-                }
-                false => text,
-            };
-            terminal::protect_output(0o600);
-            terminal::try_print(&text).map_err(|error| {
-                Failure::other(format!("cannot write the configuration: {error}"))
-                    .hint(format!("{done} To get its configuration, repeat the command with --yes."))
-            })?;
+            let is_saved = staged.is_some();
+            if let Some((path, file)) = staged {
+                file.replace_target().map_err(|error| unwritable(path, &error).hint(repeat.clone()))?;
+            }
+            if is_json || !is_saved {
+                let columns = &["user", "password", "config"];
+                let text = match is_json {
+                    true => {
+                        Table::of(columns, [row![name.clone(), password.clone(), text]]).render(Format::Json)
+                    }
+                    false => text,
+                };
+                // A repeated `> FILE` would empty the only copy of the password, and the command would then refuse to make a new one.
+                // The shell cannot empty a read-only file.
+                let is_only_copy = !reads_password && !is_saved && (is_json || !is_source_code);
+                terminal::protect_output(if is_only_copy && !consent.is_given() { 0o400 } else { 0o600 });
+                terminal::try_print(&text).map_err(|error| {
+                    Failure::other(format!("cannot write the configuration: {error}")).hint(repeat)
+                })?;
+            }
             if !is_json {
                 terminal::note(&done);
-                if client_config.is_some_and(ClientKind::is_source_code) {
-                    let value = if reads_password { "its password" } else { &password };
-                    terminal::note(&format!(
-                        "The program needs the variable {PASSWORD_VARIABLE} with {value}"
-                    ));
+                if is_source_code {
+                    terminal::note(&match reads_password {
+                        true => format!("Set {PASSWORD_VARIABLE} to the password when you run the program."),
+                        false => format!(
+                            "The password is shown only once. Run the program with {PASSWORD_VARIABLE}={password}"
+                        ),
+                    });
                 }
             }
         }
@@ -397,6 +433,10 @@ async fn add(
         terminal::note(&format!("On another machine, the program also needs a copy of {file}."));
     }
     Ok(())
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> Failure {
+    Failure::other(format!("cannot write {}: {error}", path.display()))
 }
 
 /// Whether a user has this password. No broker reveals one, so this logs in as the user. `None` if that is not possible.
