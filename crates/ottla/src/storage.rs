@@ -141,9 +141,13 @@ fn beside<'a>(data: &'a Path, target: &Path) -> Option<&'a Path> {
 }
 
 fn back_up(data: &Path, target: &Path) -> ExitCode {
-    if config::load(&Flags::default(), &Machine).is_ok_and(|it| it.settings.bucket.key_file.is_some()) {
+    let bucket = config::load(&Flags::default(), &Machine).ok().map(|it| it.settings.bucket.clone());
+    // The broker may have its key from a flag.
+    let is_encrypted = matches!(claims::bucket_of(&RealDisk::new(false), data), Ok(Some(_)))
+        && was_encrypted(data).is_ok_and(|it| it);
+    if bucket.map_or(is_encrypted, |it| it.key_file.is_some() || (is_encrypted && !it.is_key_off)) {
         eprintln!(
-            "ottla: bucket.key.location is set, but this copy is a data directory, and cannot be encrypted. For an encrypted \
+            "ottla: the continuous backup has a key, but this copy is a data directory, and cannot be encrypted. For an encrypted \
              backup in a folder, run the broker with --bucket file:///FOLDER, and copy that folder while the broker is stopped. \
              For a copy in clear text, run this command with OTTLA_SET_BUCKET_KEY_LOCATION=off in front"
         );
@@ -159,10 +163,7 @@ fn back_up(data: &Path, target: &Path) -> ExitCode {
             if let Some(reason) = &summary.unerased {
                 say!("warning: the backup may contain deleted records: {reason}");
             }
-            // The broker may have its key from a flag.
-            if matches!(claims::bucket_of(&RealDisk::new(false), data), Ok(Some(_)))
-                && was_encrypted(target).is_ok_and(|it| it)
-            {
+            if is_encrypted {
                 say!("note: this copy is in clear text, although the continuous backup is encrypted");
             }
             ExitCode::SUCCESS
@@ -402,7 +403,7 @@ fn keep_bucket(data: &Path) -> ExitCode {
 
 fn take_bucket(data: &Path, consent: Consent) -> ExitCode {
     let question = format!(
-        "Let {} take its bucket back? Any other broker that uses the bucket then stops, and this directory lacks its records.",
+        "This stops any other broker that uses the bucket. {} will not get the records that the other broker has received. Take the bucket back?",
         data.display()
     );
     if let Err(failure) = consent.ask(&question) {

@@ -4,7 +4,7 @@ use std::fs;
 
 use ottla_client::{
     Kafka,
-    admin::{ScramMechanism, UserChange},
+    admin::{Acl, AclOperation, AclResourceType, ScramMechanism, UserChange},
     block_on,
 };
 use ottla_testing_internal::{Security, TestBroker};
@@ -204,6 +204,19 @@ fn a_topic_that_is_named_like_a_setting_gets_the_line_of_its_mistake() {
     shell.check(
         "ottla apply f 2>&1 | grep grow",
         "ottla: f:2: topic retention.ms has 2 partitions, [..]\n[exit 2]",
+    );
+}
+
+#[test]
+fn an_export_that_lacks_a_deny_is_incomplete() {
+    let broker = broker();
+    let admin = Kafka::builder([broker.address().to_string()]).build().unwrap().admin();
+    // Kafka's request accepts this host, but the file does not.
+    let acl = Acl::deny("User:a", AclOperation::Read, AclResourceType::Topic, "t").host("example.com");
+    block_on(admin.create_acls([acl])).unwrap().remove(0).1.unwrap();
+    Shell::new(broker.address()).check(
+        "ottla apply --export 2>err; echo $?; ottla apply --export --yes 2>err; echo $?",
+        "# This export is incomplete, [..]\n6\n0",
     );
 }
 

@@ -40,9 +40,13 @@ fn failures_in_several_partitions_pause_a_queue_and_describe_says_so() {
     let create =
         "ottla queue create q -p 2 --set share.retry.backoff.ms=1h --set share.retry.backoff.max.ms=1h";
     shell.check(create, &format!("Created {PARTS}"));
-    for (partition, notes) in
-        [(0, ""), (1, "Queue q has paused its retries, [..]\nRead the workers' logs. [..]")]
-    {
+    for (partition, notes) in [
+        (0, ""),
+        (
+            1,
+            "Queue q has paused its retries, [..]\nThe last error: exit code 1\nRead the workers' logs. [..]",
+        ),
+    ] {
         shell.check(&format!("seq 5 | ottla produce q -p {partition} -q"), "");
         shell.check(
             "rm -f log; ottla queue work q -- false &>log & eventually 'grep \"Job 4 \" log'; kill $!; wait $!
@@ -116,6 +120,21 @@ fn a_queue_can_be_purged() {
         );
         shell.check(&script, "new");
     }
+    shell.check(
+        "seq 3 | ottla produce q -q; for run in 1 2; do ottla topic delete-records q --before end --yes >out; done",
+        "warning: this deletes up to 3 unfinished jobs of queue q.",
+    );
+}
+
+#[test]
+fn a_compacted_topic_takes_dead_letters_only_after_a_confirmation() {
+    let (_broker, shell) = start(&[]);
+    shell.check(
+        "ottla topic create dlq.q --set cleanup.policy=compact >out; ottla queue create q",
+        "ottla: nothing was changed\n  Topic dlq.q is compacted, [..] Confirm with --yes.\n[exit 6]",
+    );
+    shell.check("echo '[queues.q]' >f; ottla apply f &>out; echo $?; grep -c '! a dead letter' out", "6\n1");
+    shell.check("ottla queue create q --yes &>out; ottla queue create q 2>out", &format!("Found {PARTS}"));
 }
 
 #[test]

@@ -148,11 +148,11 @@ fn a_key_is_never_ignored_or_overwritten() {
     );
 
     site.serve(&["--bucket-key=key"]).stop(Signal::TERM);
-    let script = "export OTTLA_SET_BUCKET_KEY_LOCATION=key
+    let script = "ottla storage backup copy; export OTTLA_SET_BUCKET_KEY_LOCATION=key
         ottla storage backup copy; test ! -e copy && OTTLA_SET_BUCKET_KEY_LOCATION=off ottla storage backup copy";
     site.shell.check(
         script,
-        "ottla: [..]cannot be encrypted[..]\ncopied [..]\nnote: this copy is in clear text[..]",
+        "ottla: [..]cannot be encrypted[..]\nottla: [..]cannot be encrypted[..]\ncopied [..]\nnote: this copy is in clear text[..]",
     );
 }
 
@@ -161,7 +161,7 @@ fn a_backup_in_clear_text_follows_an_encrypted_one_only_on_request() {
     let site = Site::new();
     site.serve(&["--bucket-key=key"]).stop(Signal::TERM);
     let script = "set -e; ottla storage restore bucket --bucket-key key --data restored > /dev/null
-        ottla storage backup copy > /dev/null; ottla storage restore copy --data copied > /dev/null
+        OTTLA_SET_BUCKET_KEY_LOCATION=off ottla storage backup copy > /dev/null; ottla storage restore copy --data copied > /dev/null
         ottla storage leave-bucket --data ottla-data | tail -1; rm -r bucket; mkdir bucket";
     site.shell.check(script, "note: its backup was encrypted[..]");
     for data in ["--data=ottla-data", "--data=restored", "--data=copied"] {

@@ -15,28 +15,29 @@ use super::settings::{self, DESCRIPTIONS_MAX, Settings, Wanted, value, with_unit
 use crate::{
     acl,
     context::Context,
-    failure::{Exit, Result},
+    failure::{Exit, Failure, Result},
     lookup::{self, LETTER_GROUP, ORDER_TOPIC},
     profile_file::{toml_key, toml_string},
     queue::create::{LETTERS_TOPIC, WORK_QUEUE, is_of_group},
-    terminal::{self, escaped_json, note},
+    terminal::{self, Consent, escaped_json, note},
 };
 
 /// The defaults that queues give their topics.
 type TopicDefaults = BTreeMap<String, Wanted>;
 
 /// Prints all that the user may read. If a part is missing, the file and the exit code say so.
-pub async fn run(context: &Context) -> Result {
+pub async fn run(consent: Consent, context: &Context) -> Result {
     let admin = &context.admin().await?;
     let mut defaults = TopicDefaults::new();
     let queues = queues(admin, &mut defaults, context).await;
     let topics = topics(admin, defaults, context).await;
-    let parts = [topics, queues, users(admin).await, acls(admin).await, quotas(admin).await];
+    let parts =
+        [topics, queues, users(admin).await, acls(admin, consent, context).await, quotas(admin).await];
     let mut sections = Vec::from_iter(parts.into_iter().filter_map(|it| context.check(it)).flatten());
     if context.exit() != Exit::Success {
         sections.insert(
             0,
-            "# This export is incomplete, because the command could not read everything.\n".into(),
+            "# This export is incomplete, because the command could not read or express everything.\n".into(),
         );
     }
     terminal::print(&escaped_json(&sections.join("\n")))
@@ -136,15 +137,18 @@ async fn users(admin: &Admin) -> Result<Vec<String>> {
     Ok(sections)
 }
 
-async fn acls(admin: &Admin) -> Result<Vec<String>> {
+async fn acls(admin: &Admin, consent: Consent, context: &Context) -> Result<Vec<String>> {
     let mut sections = BTreeMap::<_, BTreeSet<AclOperation>>::new();
     let all = if_supported(admin.describe_acls(AclFilter::all()).await)?;
     for stored in all.into_iter().filter(|it| it.principal != MIRROR_NOTES) {
         let Some(acl) = acl::as_added(&stored) else {
-            note(&format!(
-                "warning: the file cannot express this ACL, and omits it: {}.",
-                acl::in_words(&stored)
-            ));
+            let what = format!("the file cannot express this ACL, and omits it: {}", acl::in_words(&stored));
+            // A cluster that gets the file could allow more than this one.
+            if stored.permission == AclPermission::Deny && !consent.is_given() {
+                context.fail(Failure::new(Exit::NeedsAttention, what).hint("To accept that, add --yes."));
+            } else {
+                note(&format!("warning: {what}."));
+            }
             continue;
         };
         let mut text =

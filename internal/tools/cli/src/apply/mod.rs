@@ -66,7 +66,7 @@ pub struct Flags {
 /// Runs the command.
 pub async fn run(flags: Flags, context: &Context) -> Result {
     if flags.files.is_empty() {
-        return export::run(context).await;
+        return export::run(flags.consent, context).await;
     }
     let Flags { remove_acls, set_passwords, rotate, .. } = flags;
     let sources = &Sources::read(&flags.files)?;

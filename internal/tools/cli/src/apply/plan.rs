@@ -24,7 +24,7 @@ use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     lookup::{self, ORDER_VIEW},
-    queue::create::{LETTERS_TOPIC, WORK_QUEUE, choose_letters, warn_of_compaction},
+    queue::create::{LETTERS_AT_RISK, LETTERS_TOPIC, WORK_QUEUE, choose_letters, warn_of_compaction},
     terminal::note,
     user::{MECHANISMS, check_new_user, try_password},
 };
@@ -108,7 +108,8 @@ impl Planner<'_> {
             for (&(name, topic), ((_, described), (_, config))) in
                 topics.iter().zip(described.into_iter().zip(configs))
             {
-                if topic.settings.compacts_queue(config.as_ref().ok()) {
+                let compacts_queue = topic.settings.compacts_queue(config.as_ref().ok());
+                if compacts_queue {
                     warn_of_compaction(name);
                 }
                 let planned = match (described, config) {
@@ -123,6 +124,12 @@ impl Planner<'_> {
                     (Ok(described), Ok(config)) => Ok(self.alter(topic, &described, &config, brokers)),
                 };
                 let mut planned = self.report(topic.lines.section, planned)?;
+                if compacts_queue
+                    && topic.settings.takes_letters()
+                    && let Some(first) = planned.iter_mut().flat_map(|it| &mut it.changes).next()
+                {
+                    first.risk.get_or_insert(LETTERS_AT_RISK);
+                }
                 if !planned.is_empty() {
                     touched_views.extend(topic.settings.given.get(ORDER_VIEW).cloned());
                 }

@@ -109,6 +109,11 @@ impl Wanted {
         !self.required.is_empty() && policy.is_some_and(|it| it.contains("compact"))
     }
 
+    /// Whether a queue of the file has this topic for its dead letters.
+    pub fn takes_letters(&self) -> bool {
+        self.required.contains_key(TAKES_LETTERS.0)
+    }
+
     /// The settings that a file must give to describe an existing object.
     pub fn to_export(&self, present: &ConfigDescription) -> Settings {
         let mut own = own(present);

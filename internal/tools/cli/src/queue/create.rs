@@ -37,6 +37,7 @@ pub const WAITS: (&str, &str) = ("retention.wait.for.queues", "true");
 pub const TAKES_LETTERS: (&str, &str) = (lookup::DEAD_LETTERS_ENABLE, "true");
 /// A new topic must not inherit compaction, which would remove jobs.
 pub const NO_COMPACTION: (&str, &str) = ("cleanup.policy", "delete");
+pub const LETTERS_AT_RISK: &str = "a dead letter can replace an earlier one with its key";
 /// A dead letter can be the last copy of its job.
 pub const KEEPS_ALL: &[(&str, &str)] = &[NO_COMPACTION, ("retention.ms", "-1"), ("retention.bytes", "-1")];
 
@@ -102,6 +103,10 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         }
     }
 
+    if lifted.is_empty() && own_value(&present, LETTERS_TOPIC) != Some(&letters) {
+        confirm_compacted_letters(&setup, &letters, flags.consent).await?;
+    }
+
     let steps = async {
         for topic in &topics {
             setup.add_topic(topic, flags.partitions, &[NO_COMPACTION], &of_topic).await?;
@@ -165,6 +170,16 @@ pub fn warn_of_compaction(topic: &str) {
     ));
 }
 
+/// Asks before a queue gets a compacted dead-letter topic. In a topic of jobs, compaction waits for the queue.
+async fn confirm_compacted_letters(setup: &Setup<'_>, topic: &str, consent: Consent) -> Result {
+    let exists = setup.admin.describe_topics([topic]).await?.remove(0).1.is_ok();
+    if exists && setup.is_compacted(topic).await? {
+        consent
+            .ask(&format!("Topic {topic} is compacted, so {LETTERS_AT_RISK}. Use it for dead letters?"))?;
+    }
+    Ok(())
+}
+
 /// Lets a queue begin to read a topic.
 pub async fn begin(admin: &Admin, queue: &str, topic: &str, start: Position) -> Result {
     Setup { admin, has_changed: false }.add_offsets(queue, topic, start).await
@@ -188,8 +203,7 @@ impl Setup<'_> {
                         "Topic {name} exists, and keeps its number of partitions: {count}."
                     ));
                 }
-                let policy = self.settings(&ConfigResource::topic(name), &[NO_COMPACTION.0]).await?;
-                if policy.iter().flat_map(|it| &it.value).any(|it| it.contains("compact")) {
+                if self.is_compacted(name).await? {
                     warn_of_compaction(name);
                 }
                 return Ok(());
@@ -262,6 +276,11 @@ impl Setup<'_> {
         }
         self.has_changed = true;
         Ok(())
+    }
+
+    async fn is_compacted(&self, topic: &str) -> Result<bool> {
+        let policy = self.settings(&ConfigResource::topic(topic), &[NO_COMPACTION.0]).await?;
+        Ok(policy.iter().flat_map(|it| &it.value).any(|it| it.contains("compact")))
     }
 
     async fn settings(&self, resource: &ConfigResource, names: &[&str]) -> Result<Vec<ConfigEntry>> {
