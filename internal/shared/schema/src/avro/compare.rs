@@ -21,7 +21,7 @@ pub(super) enum Search {
     Incompatible(Direction),
     /// The new schema is the reader.
     LogicalTypes,
-    /// Those of these changes that give a stored number another meaning.
+    /// Like `LogicalTypes`, but only the changes that make a reader misread a stored number, such as another scale or time unit.
     WrongValues,
 }
 
