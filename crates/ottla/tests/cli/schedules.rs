@@ -49,15 +49,16 @@ fn the_jobs_of_a_protected_topic_are_cancelled_only_by_key() {
 }
 
 #[test]
-fn jobs_are_cancelled_by_key_or_all_also_after_their_topic_is_deleted() {
+fn jobs_are_cancelled_by_key_or_with_their_topic() {
     check(
         &[],
         r"echo a:3 | after 3h; echo b:2 | after 2h; echo a:1 | after 1h; printf '\377:4\n' | after 4h; values; values -k a
         ottla queue cancel later 2>out; echo $?; ottla queue cancel later -k a; ottla queue cancel later --key-base64 /w==; values
-        ottla topic delete later --yes 2>&1; ottla queue cancel later --all --yes; ottla queue waiting later 2>&1 | head -1 || true",
+        ottla topic delete later 2>&1 | grep cancels; values; ottla topic delete later --yes 2>&1; ottla queue waiting later 2>&1 | head -1 || true",
         "1 2 3 4\n1 3\n2\nCancelled 2 jobs of later.\nCancelled 1 job of later.\n2
-warning: the scheduled jobs of later (1) still arrive; `ottla queue cancel later --all` cancels them
-Deleted topic later.\nCancelled 1 job of later.
+warning: Deleting topic later cancels its scheduled records, so they never arrive. Waiting records: 1.\n2
+warning: Deleting topic later cancels its scheduled records, so they never arrive. Waiting records: 1.
+Deleted topic later.
 ottla: there is no topic later with a schedule.target, and no scheduled record comes from there",
     );
 }
@@ -104,9 +105,21 @@ Cancelled 3 jobs of held.\nnew\nnew",
 fn jobs_without_a_key_spread_evenly_between_markers() {
     check(
         &[],
-        "for job in $(seq 8); do echo x | ottla produce later -q -p 0 --transactional-id t; done
+        "ottla config set --topic later schedule.keep.partition=false >out
+        for job in $(seq 8); do echo x | ottla produce later -q -p 0 --transactional-id t; done
         ottla consume now -n 8 -f '%p\n' | sort | xargs",
         "0 0 1 1 2 2 3 3",
+    );
+}
+
+#[test]
+fn jobs_keep_their_partitions_while_the_target_has_equally_many() {
+    check(
+        &[],
+        "for p in 0 1 2 3; do echo k:$p | after 0 -p $p; done; ottla consume now -n 4 -f '%p=%s\n' | sort | xargs
+        ottla topic add-partitions now 1 >out; for p in 0 1 2 3; do echo k:grown | after 0 -p $p; done
+        ottla consume now -n 8 -f '%p=%s\n' | grep grown | uniq | wc -l",
+        "0=0 1=1 2=2 3=3\n1",
     );
 }
 

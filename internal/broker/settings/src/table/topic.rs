@@ -251,9 +251,10 @@ pub static TOPIC: &[Setting] = &[
         "Whether retention and compaction [keep the records](queues.md#keep-unfinished-jobs) that a share \
          group has not finished. `log.retention.disk.percent` then leaves the topic alone.",
     ),
-    topic(SCHEDULE_KEEP_PARTITION, Kind::Boolean, "false").doc(
+    Setting::new(SCHEDULE_KEEP_PARTITION, Kind::Boolean, None).dynamic().doc(
         "Whether a scheduled record [keeps the partition](queues.md#partitions) that its producer has chosen. \
-         Otherwise its key selects the partition in the target, as in Java's producer.",
+         By default, it does if the target has equally many partitions. Otherwise its key selects the \
+         partition, as in Java's producer.",
     ),
     Setting::new(SCHEDULE_TARGET, Kind::String, None).dynamic().valid(Valid::TopicName).doc(
         "The broker passes each record on to this topic [at the time](../use/schedules.md) in its header \

@@ -152,7 +152,12 @@ impl TopicSettings {
         self.viewed_name().into_iter().chain(self.job_topics())
     }
 
-    /// Whether the topic's scheduled records get the same partitions in the target.
+    /// Whether the topic's scheduled records keep their partitions in a target, which may have equally many.
+    pub fn schedule_keeps_partitions_in(&self, has_equal_count: bool) -> bool {
+        self.schedule_keeps_partitions() || (has_equal_count && self.given(SCHEDULE_KEEP_PARTITION).is_none())
+    }
+
+    /// Whether they do so in any target.
     pub fn schedule_keeps_partitions(&self) -> bool {
         self.is_on(SCHEDULE_KEEP_PARTITION)
     }

@@ -18,11 +18,20 @@ pub(super) enum Partitioner {
 }
 
 impl Delivery {
-    /// `partition` is the one that the records have now.
-    pub(super) fn partitioner(&self, source: &str, partition: Option<i32>, target: &str) -> Partitioner {
+    /// Whether the records of a schedule get the partitions of their producers in this target.
+    pub(super) fn keeps_partitions(&self, source: &str, target: &str) -> bool {
         let topics = self.catalog.topics();
-        let keeps = topics.named(source).is_some_and(|it| it.given.schedule_keeps_partitions());
-        match (partition.filter(|_| keeps), topics.named(target)) {
+        topics.named(source).is_some_and(|source| {
+            let is_equal =
+                topics.named(target).is_some_and(|it| it.partitions.len() == source.partitions.len());
+            source.given.schedule_keeps_partitions_in(is_equal)
+        })
+    }
+
+    /// `partition` is the one that the producer of the records has chosen, if that is known.
+    pub(super) fn partitioner(&self, source: &str, partition: Option<i32>, target: &str) -> Partitioner {
+        let kept = partition.filter(|_| self.keeps_partitions(source, target));
+        match (kept, self.catalog.topics().named(target)) {
             (Some(partition), _) => Partitioner::Kept(partition),
             (None, Some(target)) => Partitioner::ByKey(target.partitions.len()),
             (None, None) => Partitioner::NoTarget,

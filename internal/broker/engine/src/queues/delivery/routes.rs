@@ -152,7 +152,11 @@ impl Delivery {
             }
             (destination, Some(topic)) => {
                 let partition = match destination {
-                    Destination::Scheduled { partition, .. } => Some(*partition),
+                    Destination::Scheduled { topic: old, partition }
+                        if self.keeps_partitions(&route.source, old) =>
+                    {
+                        Some(*partition)
+                    }
                     _ => None,
                 };
                 let partitioner = self.partitioner(&route.source, partition, &topic);
