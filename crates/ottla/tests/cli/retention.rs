@@ -5,7 +5,7 @@ use ottla_testing_internal::TestBroker;
 use super::{manners::on_terminal, shell::Shell};
 
 const LOSS: &str = "warning: retention.ms=1 means 1 millisecond. Topic t loses all its 5 records. \
-                    The broker starts to delete them at its next check, within 5 minutes. [..]";
+                    They go at the broker's next check, within 5 minutes.[..]";
 const REFUSED: &str = "ottla: nothing was changed\n  [..]? Confirm with --yes.\n[exit 6]";
 
 /// The topic `t` has records, and `empty` has none.
@@ -105,6 +105,31 @@ fn a_plan_counts_the_old_records_of_a_batch_and_names_the_groups_that_lose_them(
             &format!("warning: [..]Topic o loses {of_topic}\nwarning: [..]Topic view loses [..]{unread} {of_view}\n{REFUSED}"),
         );
     }
+}
+
+#[test]
+fn a_plan_tells_what_waits_for_its_segment_and_what_the_built_in_retention_has_kept() {
+    let (_broker, shell) = start();
+    shell.check(
+        r#"now=$(date +%s)
+        write() { for hours in $2; do echo "{\"value\":\"v\",\"timestamp\":$((now - hours * 3600))000}"; done | ottla produce $1 --json >out 2>&1; }
+        ottla topic create day old -p 1 >out; write day '12 8 0'; write old '300 0'"#,
+        "",
+    );
+    for (change, loss) in [
+        (
+            "-t day retention.ms=2h",
+            "day loses up to 2 of its 3 records. None go at the broker's next check, and 2 go later.",
+        ),
+        ("-t old retention.ms=7d", "old loses up to 1 of its 2 records. They go at the broker's next check"),
+        ("--all-brokers log.retention.hours=240", "old loses up to 1 of its 2 records."),
+    ] {
+        shell.check(
+            &format!("ottla config set {change}"),
+            &format!("warning: [..] Topic {loss}[..]\n{REFUSED}"),
+        );
+    }
+    shell.check("ottla config set -t day retention.ms=7d >out", "");
 }
 
 #[test]

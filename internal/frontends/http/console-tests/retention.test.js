@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { SECURED } from "./support/broker.js";
+import { writeAt } from "./support/times.js";
 import { setUp } from "./support/user.js";
 
 const { broker, scenario } = setUp("durability=os", ...SECURED);
@@ -70,4 +71,38 @@ scenario("so does a default of the broker", async (user) => {
   await user.sees("Topic payments loses its only record");
   await user.clicks("Cancel");
   assert.equal(await retentionMs("payments"), 604_800_000);
+});
+
+/** @param {number[]} hours */
+const ago = (...hours) => hours.map((it) => Date.now() - it * 3_600_000);
+
+scenario("a plan says how many messages go at the next check, and how many later", async (user) => {
+  await broker.topic("clicks");
+  await writeAt(broker, "clicks", ago(12, 8, 4, 1, 0));
+  await user.signsIn("admin", "topics/clicks/settings?search=retention.");
+  await user.clicks("Edit retention.ms");
+  await user.fills({ Value: "2h" });
+  await user.clicks("Save");
+  await user.sees("loses up to 3 of its 5 records. None go at the broker's next check, and 3 go later.");
+  await user.clicks("Cancel", "Edit retention.bytes");
+  await user.fills({ Value: "1" });
+  await user.clicks("Save");
+  await user.sees("None go at the broker's next check, and 5 go later. Only whole, closed segments go");
+});
+
+scenario("any retention asks where the built-in one has kept older messages", async (user) => {
+  await broker.topic("archive");
+  await writeAt(broker, "archive", ago(12 * 24, 0));
+  await user.signsIn("admin", "topics");
+  for (const [route, name, value] of /** @type {const} */ ([
+    ["topics/archive/settings", "retention.ms", "7d"],
+    ["settings", "log.retention.ms", "10d"],
+  ])) {
+    await user.opens(`${route}?search=${name}`);
+    await user.clicks(`Edit ${name}`);
+    await user.fills({ Value: value });
+    await user.clicks("Save");
+    await user.sees("Topic archive loses up to 1 of its 2 records. They go at the broker's next check");
+    await user.clicks("Cancel");
+  }
 });

@@ -19,7 +19,7 @@ use tokio::{
 use crate::{
     cluster::{
         calls::{Passed, Question},
-        leaders,
+        defaults, leaders,
     },
     endpoints::Endpoint,
     memory::{UNCOUNTED_BYTES, try_reserve},
@@ -72,6 +72,7 @@ async fn answer(services: &Rc<Services>, question: Question) -> Answer {
             queues.retain(|it| broker.queues().has_http_workers(it));
             Reply::of(&queues)
         }
+        Question::OwnRetention => Reply::of(&defaults::own_retention(broker)),
         Question::Request(passed) => passed.answer(services).await,
     }
 }

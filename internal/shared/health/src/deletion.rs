@@ -12,7 +12,7 @@ use std::{
 use crate::{gaps::Gaps, lag::records_behind, shortened};
 
 /// How many topics a plan names, and how many groups for each. It counts the rest.
-const NAMES_SHOWN: usize = 5;
+pub(crate) const NAMES_SHOWN: usize = 5;
 /// The numbers of a busy topic never stand still. So a repeated question allows for this many times the growth that has caused it.
 const ALLOWANCE_FACTOR: u64 = 10;
 
@@ -24,6 +24,8 @@ pub struct Plan {
     pub has_hidden_topics: bool,
     /// Whether some groups are unknown, or hidden from the user.
     pub lacks_groups: bool,
+    /// Further effects of the change, such as a [`cancellation`].
+    pub effects: Vec<String>,
     /// How many further records its confirmation covers. `None` unless it replaces a confirmed plan with smaller numbers.
     allowance: Option<u64>,
 }
@@ -90,9 +92,9 @@ impl Plan {
         self.losses.contains_key(topic)
     }
 
-    /// Counts the records that a group of the topic loses unread. `position` gets the number of a partition.
-    pub fn add_reader(&mut self, group: &str, topic: &str, position: &dyn Fn(usize) -> GroupPosition) {
-        let Some(loss) = self.losses.get_mut(topic) else { return };
+    /// Counts the records that a group of the topic loses unread, and returns their number. `position` gets the number of a partition.
+    pub fn add_reader(&mut self, group: &str, topic: &str, position: &dyn Fn(usize) -> GroupPosition) -> u64 {
+        let Some(loss) = self.losses.get_mut(topic) else { return 0 };
         let unread = loss.cuts.iter().flatten().enumerate().map(|(partition, cut)| {
             let GroupPosition { offset, backlog } = position(partition);
             let behind = records_behind(offset.unwrap_or(0), cut.offsets.clone(), &cut.gaps);
@@ -106,6 +108,7 @@ impl Plan {
             loss.reader_count += 1;
             loss.unread = loss.unread.saturating_add(unread);
         }
+        unread
     }
 
     /// The plan for the user, with one paragraph for each topic.
@@ -114,6 +117,7 @@ impl Plan {
         if let more @ 1.. = self.losses.len().saturating_sub(NAMES_SHOWN) {
             all.push(format!("Further topics that can lose records: {more}."));
         }
+        all.extend(self.effects.iter().cloned());
         let remarks = [
             (self.has_hidden_topics, "Topics that you may not describe can lose records."),
             (self.lacks_groups, "Groups that are unknown or hidden from you may not have read the records."),
@@ -221,6 +225,14 @@ impl Loss {
         }
         text
     }
+}
+
+/// Says that the deletion of a topic cancels its scheduled records. `waiting` is `None` if their number is unknown.
+pub fn cancellation(topic: &str, waiting: Option<u64>) -> Option<String> {
+    let count = waiting.map_or("unknown".into(), |it| it.to_string());
+    (waiting != Some(0)).then(|| {
+        format!("Deleting topic {topic} cancels its scheduled records, so they never arrive. Waiting records: {count}.")
+    })
 }
 
 pub(crate) fn count(partitions: &[Partition]) -> u64 {

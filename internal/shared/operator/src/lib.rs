@@ -57,6 +57,9 @@ pub enum OperatorCall {
     Conditions,
     /// Lists the partition and the first offset of each hanging transaction of a topic, where the broker that gets the call leads.
     HangingTransactions(String),
+    /// Tells the first offset of each partition of a topic after a retention check, or null where the broker that gets the call does
+    /// not lead. The check deletes the records that are older than `kept_since`, or that lie before their partition's offset in `by_size`.
+    StartsAfterCheck { topic: String, kept_since: Option<i64>, by_size: Vec<i64> },
     /// Makes the broker that gets the call send an alert, and call its heartbeat's URL. Answer: a list of [`AlertTest`].
     TestAlerts,
     /// Counts the jobs of a share group in each partition. Answer: [`QueueDescription`].
@@ -108,6 +111,7 @@ impl OperatorCall {
             | Self::TestAlerts
             | Self::Undelete(_) => on_cluster(Operation::Alter),
             Self::HangingTransactions(topic) => (Operation::Read, ResourceKind::Topic, topic),
+            Self::StartsAfterCheck { topic, .. } => (Operation::Describe, ResourceKind::Topic, topic),
             Self::MqttRoutes => on_cluster(Operation::DescribeConfigs),
             Self::Retained(..) => (Operation::Read, ResourceKind::Topic, MQTT_STATE_TOPIC),
             Self::DescribeQueue(id) | Self::ListLetters(id, _) => {

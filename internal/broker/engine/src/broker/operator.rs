@@ -9,6 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_operator::{AlertTest, Disconnected, EndedLogins, OperatorCall, OperatorError, PAGE_ITEMS_MAX};
+use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{PeerCall, PeerService};
 use serde_json::{Value, json};
 use tokio::{
@@ -27,6 +28,7 @@ use crate::{
     metadata::ownership::{AWAITS_GROUPS, CATCH_UP, ENDS_LOGINS, PROTECTS_LETTERS},
     queues::{ISOLATION_CALL, PROGRESS_CALL, RIVALS_CALL, delivery::ScheduleError},
     records::follower_reads::{self, LOSSES_CALL, READS_CALL},
+    topics::{next_deletion::start_after_check, read::look_up_all},
     transactions::JOIN_CALL,
 };
 
@@ -177,12 +179,38 @@ impl Operator {
                 let found = self.condition_checks.transactions.hanging_in(&topic).await;
                 found.map(|it| json!(it)).map_err(|error| OperatorError::Unavailable(error.to_string()))
             }
+            OperatorCall::StartsAfterCheck { topic, kept_since, by_size } => {
+                self.starts_after_check(&topic, kept_since.map(TimestampMs), by_size).await
+            }
             OperatorCall::TestAlerts => self.test_alerts().await,
             OperatorCall::MqttRoutes => {
                 self.mqtt_routes.get().map(|routes| json!(routes)).ok_or_else(mqtt_is_off)
             }
             call => self.ask_mqtt(call).await,
         }
+    }
+
+    async fn starts_after_check(
+        &self,
+        name: &str,
+        kept_since: Option<TimestampMs>,
+        by_size: Vec<i64>,
+    ) -> Result<Value, OperatorError> {
+        let topic = self.controller.catalog.topics().named(name).cloned();
+        let topic = topic.ok_or_else(|| OperatorError::NotFound(format!("there is no topic {name:?}")))?;
+        let storage = self.env.storage.capabilities();
+        let mut lookups = Vec::new();
+        for (log, by_size) in topic.partitions.iter().zip(by_size) {
+            let topic = &*topic;
+            lookups.push(async move {
+                if !self.env.ownership.leads(log) || log.bounds().high_watermark.0 < 0 {
+                    return None;
+                }
+                let start = start_after_check(storage, topic, log, kept_since, Offset(by_size)).await;
+                start.ok().map(|it| it.0)
+            });
+        }
+        Ok(json!(look_up_all(storage, lookups.into_iter()).await))
     }
 
     fn disconnect_user(

@@ -6,6 +6,7 @@
 //! | `read` | reads a partition, and decides which records a consumer sees |
 //! | `record_deletion` | deletes records for a client, also from the view of an ordered topic |
 //! | `deletion_log` | logs the deletions that somebody has asked for |
+//! | `next_deletion` | predicts which records the next retention check would delete |
 //! | `losses` | counts and reports the records that groups lose unread |
 //! | `restore_gaps` | the offsets that the logs skip after a restore |
 //! | `refused_records` | counts the records that each topic refuses |
@@ -14,6 +15,7 @@
 pub(crate) mod catalog;
 pub(crate) mod deletion_log;
 pub(crate) mod losses;
+pub mod next_deletion;
 pub mod read;
 pub(crate) mod record_deletion;
 pub(crate) mod refused_records;

@@ -1,5 +1,6 @@
 // The settings of the broker.
 
+import { withQuery } from "../lib/api.js";
 import { useMay } from "../lib/may.js";
 import { usePoll } from "../lib/poll.js";
 import { h, html } from "../lib/preact.js";
@@ -12,12 +13,12 @@ export function SettingsPage({ broker }) {
   const { prefix, control } = useBrokerChoice(broker, "All brokers");
   const [url, fields] = [`${prefix}settings`, control && { all_brokers: !prefix }];
   /** @type {import("../lib/poll.js").Polled<{items: Setting[]}>} */
-  const polled = usePoll(url, 10_000);
+  const polled = usePoll(withQuery(url, { all_brokers: fields?.all_brokers ? "true" : "" }), 10_000);
   const mayEdit = useMay("CLUSTER")("ALTER_CONFIGS");
   return html`
     <${Heading} title="Settings" />
     ${control}
-    ${control && html`<p class="notice">${prefix ? FOR_ONE : forAll(broker)}</p>`}
+    ${control && html`<p class="notice">${prefix ? FOR_ONE : FOR_ALL}</p>`}
     ${loaded(polled, ({ items }) => h(SettingsTable, { settings: control ? items.map(withScope) : items, url, fields, mayEdit }))}`;
 }
 
@@ -33,6 +34,4 @@ function withScope(setting) {
 const FOR_ONE =
   "A new value applies to this broker only. After a reset, it uses the value for all brokers, if there is one.";
 
-/** @param {Broker} [broker] */
-const forAll = (broker) =>
-  `A new value applies to each broker that was not given one of its own. The table shows broker ${broker?.node_id}.`;
+const FOR_ALL = "These values apply to each broker that was not given one of its own.";

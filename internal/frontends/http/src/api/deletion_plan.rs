@@ -10,13 +10,13 @@ use ottla_engine::{
     Broker, Topic,
     lag::positions,
     rules::ResourceKind,
-    settings::{BrokerSettings, SettingChanges, TopicSettings, describe_topic},
+    settings::{BrokerSettings, Brokers, SettingChanges, Source, TopicSettings, describe_topic},
 };
 use ottla_health::{
     deletion::{Contents, GroupPosition, Loss, Partition, Plan},
-    retention::{PAUSED, Retention, Shrinking},
+    retention::{NextCheck, PAUSED, Retention, Shrinking, TopicChange, concerns_retention, losses},
 };
-use ottla_storage::{GroupKind, Log, gaps::gaps_of};
+use ottla_storage::{GroupKind, Log, Shard, gaps::gaps_of};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::task::yield_now;
@@ -24,7 +24,9 @@ use tokio::task::yield_now;
 use crate::{
     cluster::{
         calls::Detail,
+        defaults::{self, Defaults},
         leaders::{self, Led},
+        owners::Owners,
     },
     reply::{Error, Reply},
     request::{Request, parse_json},
@@ -109,36 +111,56 @@ pub(super) async fn of_topic(
     topic: &Topic,
     changes: &SettingChanges,
 ) -> Result<Plan, Error> {
+    if !touches_retention(changes) {
+        return Ok(Plan::default());
+    }
     let topics = request.broker().topics();
-    let broker = request.broker().settings();
     let mut given = topic.given.changed(changes).map_err(Error::invalid)?;
     if let Some(ordered) = topic.given.viewed_name().and_then(|name| topics.named(name)) {
         let partitions = ordered.partitions.len() as u32;
+        let broker = request.broker().settings();
         given = given.or_retention_of(&ordered.given.of_view(&ordered.name, partitions, &broker));
     }
-    let old = retention(&topic.given, &broker);
-    let new = retention(&given, &broker);
-    let of_view = topics.view_of(topic).and_then(|view| {
-        Some((
-            &**view,
-            old.shrinking_of_view(&new, &retention(&view.given, &broker), topic.partitions.len())?,
-        ))
+    let all = defaults::of_all(request.broker()).await;
+    let limits = |it: &Defaults| (retention(&topic.given, &it.old), retention(&given, &it.new));
+    let own = on_brokers(&all, &|it| {
+        let (old, new) = limits(it);
+        old.shrinking_to(&new)
     });
-    let changes = old.shrinking_to(&new).map(|it| (topic, it)).into_iter().chain(of_view);
-    Ok(of_changes(request, changes.collect()).await)
+    let of_view = topics.view_of(topic).and_then(|view| {
+        let change = on_brokers(&all, &|it| {
+            let (old, new) = limits(it);
+            old.shrinking_of_view(&new, &retention(&view.given, &it.old), topic.partitions.len())
+        });
+        Some((&**view, change?))
+    });
+    Ok(of_changes(request, own.map(|it| (topic, it)).into_iter().chain(of_view).collect()).await)
 }
 
-/// For new settings of the broker, which are the defaults of all topics.
-pub(super) async fn of_broker(request: &Request, new: &BrokerSettings) -> Plan {
+/// For valid changes of the brokers' settings, which are the defaults of all topics.
+pub(super) async fn of_broker(request: &Request, steps: &[(Brokers, SettingChanges)]) -> Result<Plan, Error> {
+    if !steps.iter().any(|(_, changes)| touches_retention(changes)) {
+        return Ok(Plan::default());
+    }
+    let mut all = match steps.iter().any(|(whose, _)| *whose == Brokers::All) {
+        true => defaults::of_all(request.broker()).await,
+        false => vec![defaults::of_this(request.broker())],
+    };
+    for Defaults { new, .. } in &mut all {
+        for (whose, changes) in steps {
+            *new = new.changed(*whose, changes).map_err(Error::invalid)?;
+        }
+    }
     let topics = request.broker().topics();
-    let old = request.broker().settings();
     let mut changes = Vec::new();
-    for topic in topics.all().filter(|it| it.given.resolve(new) != it.settings) {
-        let change = retention(&topic.given, &old).shrinking_to(&retention(&topic.given, new));
+    for topic in topics.all() {
+        let change = on_brokers(&all, &|it| {
+            retention(&topic.given, &it.old).shrinking_to(&retention(&topic.given, &it.new))
+        });
         changes.extend(change.map(|it| (&**topic, it)));
         yield_now().await;
     }
-    of_changes(request, changes).await
+    Ok(of_changes(request, changes).await)
 }
 
 /// The answers for all partitions of these topics. A failure leaves them unknown, because the change may be its cure.
@@ -147,12 +169,30 @@ pub(super) async fn look_up(broker: &Broker, topics: &[&Topic], detail: &Detail)
     leaders::ask(broker, &lookups, detail).await.map_or_else(|_| vec![None; lookups.len()], |it| it.0)
 }
 
+fn touches_retention(changes: &SettingChanges) -> bool {
+    match changes {
+        SettingChanges::Some(some) => some.iter().any(|(name, _)| concerns_retention(name)),
+        SettingChanges::All(_) => true,
+    }
+}
+
+/// Joins the changes of one topic on all brokers.
+fn on_brokers(all: &[Defaults], change: &dyn Fn(&Defaults) -> Option<Shrinking>) -> Option<Shrinking> {
+    let each = all.iter().filter_map(|it| match &it.brokers {
+        Some(brokers) => Some(change(it)?.on(brokers.iter().copied())),
+        None => change(it),
+    });
+    each.reduce(Shrinking::join)
+}
+
 fn retention(topic: &TopicSettings, broker: &BrokerSettings) -> Retention {
     let values = Vec::from_iter(describe_topic(topic, broker));
-    Retention::of(&|name| match name {
+    let find = |name: &str| values.iter().find(|it| it.name == name);
+    let value = |name: &str| match name {
         PAUSED => Some(topic.resolve(broker).is_retention_paused.to_string()),
-        _ => values.iter().find(|it| it.name == name)?.value.clone(),
-    })
+        _ => find(name)?.value.clone(),
+    };
+    Retention::of(&value, find("retention.ms").is_some_and(|it| it.source == Source::DefaultConfig))
 }
 
 async fn of_changes(request: &Request, changes: Vec<(&Topic, Shrinking)>) -> Plan {
@@ -168,7 +208,8 @@ async fn of_changes(request: &Request, changes: Vec<(&Topic, Shrinking)>) -> Pla
             has_hidden_topics = true;
         }
     }
-    let mut losses = Vec::new();
+    let owners = Owners::of(broker);
+    let mut observed = Vec::new();
     for (time, changes) in by_time {
         let topics = Vec::from_iter(changes.iter().map(|it| it.0));
         let mut found = look_up(broker, &topics, &Detail::None).await;
@@ -180,13 +221,21 @@ async fn of_changes(request: &Request, changes: Vec<(&Topic, Shrinking)>) -> Pla
             };
         }
         let mut rest = &found[..];
-        for (topic, change) in changes {
+        for (topic, limits) in changes {
             let partitions;
             (partitions, rest) = rest.split_at(topic.partitions.len());
-            losses.extend(change.loss(&contents(topic, partitions), interval));
+            let leaders = topic.partitions.iter().map(|log| owners.leader(Shard::of_log(log.id()))).collect();
+            observed.push(TopicChange { limits, contents: contents(topic, partitions), leaders });
         }
     }
-    with_groups(request, losses, has_hidden_topics).await
+    let starts_after = async |change: &TopicChange, check: NextCheck| {
+        let name = Arc::<str>::from(&*change.contents.topic);
+        let lookups = check.by_size.into_iter().enumerate().map(|(at, offset)| (name.clone(), at, offset));
+        let detail = Detail::StartAfterCheck(check.kept_since);
+        let (found, _) = leaders::ask(broker, &Vec::from_iter(lookups), &detail).await.ok()?;
+        found.into_iter().map(|led| led?.found).collect::<Option<Vec<_>>>()
+    };
+    with_groups(request, losses(observed, now, interval, starts_after).await, has_hidden_topics).await
 }
 
 fn contents(topic: &Topic, found: &[Option<Led>]) -> Contents {

@@ -73,7 +73,11 @@ struct Change {
 
 pub(crate) async fn list(request: Request) -> Answer {
     request.check(Operation::DescribeConfigs, ResourceKind::Cluster, CLUSTER)?;
-    Ok(of_broker(&request.broker().settings()))
+    let settings = request.broker().settings();
+    match request.query.value("all_brokers")? {
+        Some(true) => Ok(of_broker(&settings.with_own(&BTreeMap::new()))),
+        _ => Ok(of_broker(&settings)),
+    }
 }
 
 pub(crate) async fn change(request: Request) -> Answer {
@@ -85,11 +89,11 @@ pub(crate) async fn change(request: Request) -> Answer {
     if dry_run || confirm.needs_plan() {
         let changes = settings.changes()?;
         request.broker().controller().alter_broker(whose, changes.clone(), true).await?;
-        let mut new = request.broker().settings().changed(whose, &changes).map_err(Error::invalid)?;
+        let mut steps = vec![(whose, changes)];
         if let Some(resets) = settings.only_resets().filter(|_| resets_both) {
-            new = new.changed(Brokers::All, &resets.changes()?).map_err(Error::invalid)?;
+            steps.push((Brokers::All, resets.changes()?));
         }
-        let plan = deletion_plan::of_broker(&request, &new).await;
+        let plan = deletion_plan::of_broker(&request, &steps).await?;
         if dry_run {
             return Ok(Reply::json(&deletion_plan::to_json(&plan)));
         }

@@ -29,6 +29,8 @@ pub(crate) enum Question {
     HttpWorkers(Vec<Arc<str>>),
     /// Asks for the faults of a broker, with the id of the one that sends alerts, and what that one has sent.
     Alerts(i32, SentAlerts),
+    /// Asks for the settings about retention that clients have set for that broker alone.
+    OwnRetention,
 }
 
 /// Asks for the monitor.
@@ -148,7 +150,7 @@ pub(crate) struct Passed {
     pub(crate) scope: Scope,
 }
 
-/// A topic, a partition, and the offset for [`Detail::UnreadTime`].
+/// A topic, a partition, and the offset for [`Detail::UnreadTime`] or [`Detail::StartAfterCheck`].
 pub(crate) type Lookup = (Arc<str>, usize, i64);
 
 /// The details that a leader looks up besides the [`Extent`](ottla_monitor::Extent).
@@ -161,4 +163,6 @@ pub(crate) enum Detail {
     UnreadTime,
     /// The first offset with this time or a later one, or else the end.
     OffsetAt(i64),
+    /// The first offset after a retention check that deletes the records before this time, and those before the offset.
+    StartAfterCheck(Option<i64>),
 }

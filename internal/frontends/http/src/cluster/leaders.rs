@@ -9,7 +9,7 @@ use std::{
 use ottla_engine::{
     Broker, Topic,
     lag::{Backlog, first_unread_time},
-    topics::read::look_up_all,
+    topics::{next_deletion::start_after_check, read::look_up_all},
 };
 use ottla_monitor::{Extent, Missing, PEER_TIMEOUT};
 use ottla_records::{Offset, TimestampMs};
@@ -62,7 +62,11 @@ pub(crate) async fn ask(
             by_leader.entry(node).or_default().push(at);
         }
     }
-    let patience = if matches!(detail, Detail::OffsetAt(_)) { SEARCH_PATIENCE } else { PEER_TIMEOUT };
+    let patience = if matches!(detail, Detail::OffsetAt(_) | Detail::StartAfterCheck(_)) {
+        SEARCH_PATIENCE
+    } else {
+        PEER_TIMEOUT
+    };
     let mut questions = by_leader.iter().map(|(node, indexes)| {
         (*node, Question::Partitions(indexes.iter().map(|at| lookups[*at].clone()).collect(), detail.clone()))
     });
@@ -117,7 +121,7 @@ pub(crate) async fn look(
     let has_failed = AtomicBool::new(false);
     let look_up = async |at: usize| {
         let (name, partition, offset) = &lookups[at];
-        let log = topics.named(name).and_then(|topic| Some((topic.id, topic.partitions.get(*partition)?)));
+        let log = topics.named(name).and_then(|topic| Some((topic, topic.partitions.get(*partition)?)));
         let Some(((topic, log), extent)) = log.zip(log.and_then(|(_, log)| Extent::of(broker, log))) else {
             return Ok(None);
         };
@@ -132,9 +136,14 @@ pub(crate) async fn look(
                 let found = found.inspect_err(|_| has_failed.store(true, Ordering::Relaxed))?;
                 Some(found.map_or(extent.end, |it| it.offset.0))
             }
+            Detail::StartAfterCheck(time) => {
+                let start =
+                    start_after_check(storage, topic, log, time.map(TimestampMs), Offset(*offset)).await;
+                start.ok().map(|it| it.0)
+            }
             _ => None,
         };
-        Ok(Some(Led { extent, queue: queues.get(&(topic, *partition)).copied(), found }))
+        Ok(Some(Led { extent, queue: queues.get(&(topic.id, *partition)).copied(), found }))
     };
     let places = (0..lookups.len()).take_while(|_| !has_failed.load(Ordering::Relaxed));
     look_up_all(storage, places.map(&look_up)).await.into_iter().collect()
