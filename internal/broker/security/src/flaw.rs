@@ -3,7 +3,10 @@
 
 use std::{fmt, net::IpAddr};
 
-use crate::{MQTT_FILTER_PREFIX, MQTT_PREFIX, MQTT_WILDCARDS, Network, Pattern, is_mqtt_name, subject};
+use crate::{
+    MQTT_FILTER_PREFIX, MQTT_PREFIX, MQTT_WILDCARDS, Network, Pattern, is_certificate_subject, is_mqtt_name,
+    subject,
+};
 
 /// The reason why a permission matches no request. Its text also says how to fix that.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -12,6 +15,8 @@ pub enum Flaw {
     Principal(String),
     /// The broker spells the subject of a certificate in this way instead.
     Subject(String),
+    /// The name of the user has a `*` that is no wildcard.
+    UserStar,
     Host,
     /// The host is `0.0.0.0` or `::`.
     UnspecifiedHost,
@@ -37,9 +42,11 @@ impl Flaw {
         let is_separator = |it: char| it == ',' || it == ';' || it.is_whitespace();
         let is_list = topic.is_some_and(|(_, name)| name.contains(is_separator) && !is_mqtt_name(name));
         let is_unspecified = host.parse().is_ok_and(|it: IpAddr| it.is_unspecified());
+        let user = principal.strip_prefix("User:").filter(|it| *it != "*");
         Self::of_principal(principal)
             .or_else(|| Self::of_host(host))
             .or(is_list.then_some(Self::List))
+            .or(user.filter(|it| looks_like_pattern(it)).map(|_| Self::UserStar))
             .or(is_unspecified.then_some(Self::UnspecifiedHost))
             .or(has_star.then_some(Self::Star))
             .or(topic.filter(|(_, name)| has_idle_wildcard(name)).map(|_| Self::MqttWildcard))
@@ -75,6 +82,7 @@ impl fmt::Display for Flaw {
             Self::Principal(name) | Self::Subject(name) => {
                 write!(f, "no client has this principal; write User:{}", name.replace(char::is_control, " "))
             }
+            Self::UserStar => f.write_str("* stands for all users only as a whole name; name each user"),
             Self::Host => f.write_str("the host must be an IP address, a network such as 10.0.0.0/8, or *"),
             Self::UnspecifiedHost => f.write_str("no client has this address; write * for all hosts"),
             Self::Star => f.write_str("* stands for all topics only as a whole name; use a prefix without it"),
@@ -87,6 +95,11 @@ impl fmt::Display for Flaw {
             ),
         }
     }
+}
+
+/// Whether the name of a client has a `*` that is probably meant as a wildcard. The subject of a certificate can have a real one.
+pub(crate) fn looks_like_pattern(name: &str) -> bool {
+    name.contains('*') && !is_certificate_subject(name)
 }
 
 /// Whether a name that is no filter has a wildcard as a whole level. Elsewhere, such a character may belong to a subject of the registry.
@@ -110,6 +123,7 @@ mod tests {
             ("User: ann", "*", "a", user("ann")),
             ("Group:admins", "*", "a", user("NAME")),
             ("User:CN=a, O=b", "*", "a", Some(Flaw::Subject("CN=a,O=b".into()))),
+            ("User:shop-*", "*", "a", Some(Flaw::UserStar)),
             ("User:ann", "0.0.0.0", "a", Some(Flaw::UnspecifiedHost)),
             ("User:ann", "localhost", "a", Some(Flaw::Host)),
             ("User:ann", "10.0.0.*", "a", Some(Flaw::Host)),

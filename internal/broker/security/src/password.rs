@@ -11,6 +11,9 @@ pub fn check_user_name(name: &str) -> Result<(), &'static str> {
     match name {
         "*" => Err("no user can have the name *, because it stands for all users in permissions"),
         "." | ".." => Err("no user can have the name . or .., because a URL cannot contain it"),
+        crate::ANONYMOUS => {
+            Err("no user can have the name ANONYMOUS, because it stands for clients without a login")
+        }
         _ => Ok(()),
     }
 }

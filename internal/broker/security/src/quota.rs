@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, net::IpAddr};
 
+use crate::flaw::looks_like_pattern;
+
 /// The quantity that a quota limits.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub enum QuotaKind {
@@ -104,6 +106,19 @@ impl QuotaEntity {
             _ => {}
         }
         Ok(self)
+    }
+
+    /// Checks a user or a client id that gets a quota from Ottla's commands or from HTTP. Kafka's request takes any name.
+    ///
+    /// # Errors
+    /// If the name has a `*`, so that the quota would limit nobody.
+    pub fn check_name(name: &str) -> Result<(), String> {
+        if looks_like_pattern(name) {
+            return Err(format!(
+                "a quota for {name:?} would match nobody, because * is no wildcard here: name each client, or set a default quota"
+            ));
+        }
+        Ok(())
     }
 
     /// Whether a quota of this kind can be for this entity.

@@ -18,7 +18,7 @@ scenario("devices are found, disconnected and deleted", async (user) => {
   await user.signsIn("admin", "mqtt");
   await user.sees("hall/lamp-7 admin Offline");
   await user.inspects("devices");
-  await user.tabsTo("Client id or user", "LAMP\n");
+  await user.tabsTo("Client id or user", "LAMP-7 \n");
   await user.sees("boiler", false);
   await user.tabsTo("hall/lamp-7");
   await user.sees("Backlog 1");
@@ -56,7 +56,7 @@ scenario("a reader of retained values pages, filters and opens them, but sees no
   await user.fills({ "Topic filter": "rooms/#/x" });
   await user.clicks("Search");
   await user.sees("is not a filter");
-  await user.fills({ "Topic filter": "+/20/#" });
+  await user.fills({ "Topic filter": "+/20/# " });
   await user.clicks("Search", "rooms/20/climate");
   await user.sees('{ "celsius": 17 }');
   await user.inspects("retained-value");
@@ -64,4 +64,32 @@ scenario("a reader of retained values pages, filters and opens them, but sees no
   await user.sees('rooms/20/climate {"celsius":17}');
   assert.deepEqual(await user.texts("tbody a"), ["rooms/20/climate"]);
   user.expectedErrors(/400|403/);
+});
+
+scenario("a Deny for a name with levels protects that MQTT topic, also without mqtt:", async (user) => {
+  await broker.user("lamp", "WRITE TOPIC mqtt");
+  await user.signsIn("admin", "security/permissions?user=lamp");
+  for (const [Match, Name] of Object.entries({ LITERAL: "lamp/7/state", PREFIXED: "lamp/8/" })) {
+    await user.clicks("Add permission", "WRITE");
+    await user.fills({ Effect: "DENY", Match, Name });
+    await user.clicks("Add");
+    await user.sees("New permission", false);
+  }
+  for (const number of [7, 8, 9]) {
+    const lamp = await device(broker, "lamp", `lamp-${number}`, true);
+    // MQTT 3 refuses a message by closing the connection, or by dropping the message.
+    await Promise.race([lamp.retain(`lamp/${number}/state`, "on"), lamp.closed]).catch(() => {});
+  }
+  await user.opens(`mqtt/retained?filter=${encodeURIComponent("lamp/#")}`);
+  await user.sees("lamp/9/state");
+  assert.deepEqual(await user.texts("tbody a"), ["lamp/9/state"]);
+
+  const asks = (/** @type {string} */ name) => user.opens(`security/check?user=lamp&operation=WRITE&name=${name}`);
+  for (const name of ["lamp/7/state", "mqtt:lamp/8/state"]) {
+    await asks(name);
+    await user.sees(`No: lamp may not WRITE topic ${name} This permission decides:`);
+  }
+  await asks("lamp/9/state");
+  await user.sees("No Deny names this MQTT topic");
+  user.expectedErrors(/400/);
 });

@@ -99,9 +99,9 @@ scenario("quotas are set, changed and removed", async (user) => {
   await user.sees("user shop, each client id Produce producer_byte_rate 1 MiB/s");
   await user.inspects("quotas");
   await user.clicks("Edit producer_byte_rate of user shop, each client id");
-  await user.fills({ "Limit in bytes/s": "2048" });
+  await user.fills({ "Limit in bytes/s": "2 KiB/s" });
   await user.clicks("Save");
-  await user.sees("2 KiB/s");
+  await user.sees("producer_byte_rate 2 KiB/s");
   await user.clicks("Remove connection_creation_rate of IP address 127.0.0.9", "Remove");
   await user.sees("20 connections/s", false);
   assert.deepEqual((await broker.api("quotas")).items, [
@@ -160,7 +160,38 @@ scenario("the forms mend or refuse names that would never match", async (user) =
   await user.sees("User:zoe ALLOW");
   assert.equal((await broker.api("permissions?principal=User:zoe")).items[0].name, "orders");
   await user.clicks("Quotas", "Set quota");
-  await user.fills({ "For user": "User:zoe ", "Limit in bytes/s": "1000" });
+  await user.fills({ "For user": "shop-*", "Limit in bytes/s": "1000" });
+  await user.clicks("Save");
+  await user.sees('A quota for "shop-*" would match nobody');
+  await user.fills({ "For user": "User:zoe " });
   await user.clicks("Save");
   await user.sees("user zoe");
+  await user.clicks("Users", "Add user");
+  await user.fills({ Name: "ANONYMOUS", Password: "a", "Password again": "a" });
+  await user.clicks("Add");
+  await user.sees("it stands for clients without a login");
+  user.expectedErrors(/400/);
+});
+
+scenario("the note on a permission that matches nothing wraps", async (user) => {
+  const rule = { principal: "User:vague", operation: "READ", resource_type: "TOPIC", name: "lamps/#" };
+  await broker.api("permissions", { permissions: [rule] });
+  await user.signsIn("admin", "security/permissions?user=vague");
+  await user.sees("Matches no request");
+  assert.equal(await user.page.$eval("td p", (it) => getComputedStyle(it).whiteSpace), "normal");
+  await user.inspects("permission-note");
+});
+
+scenario("a new password for oneself has a warning", async (user) => {
+  await broker.user("boss", "ALTER CLUSTER");
+  await user.signsIn("boss", "security");
+  await user.clicks("New password for admin");
+  await user.sees("Password again");
+  await user.sees("This is your own user", false);
+  await user.clicks("Cancel", "New password for boss");
+  await user.sees("This is your own user. You will have to sign in again");
+  await user.fills({ Password: "new", "Password again": "new" });
+  await user.clicks("Save");
+  await user.sees("Use your name and password");
+  user.expectedErrors(/401|403/);
 });

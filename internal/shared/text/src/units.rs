@@ -31,7 +31,7 @@ pub fn plain<'a>(setting: &str, value: &'a str) -> Result<Cow<'a, str>, String> 
         Some((_, unit, unit_name)) => time(text, *unit, unit_name, words().any(|word| word == "retention"))?,
         None if words().any(|word| word == "kbytes") => size(text)? / 1024,
         None if words().any(|word| word == "bytes" || word == "byte") || OTHER_SIZES.contains(&setting) => {
-            size(text)?
+            size(text.strip_suffix("/s").filter(|_| setting.ends_with("_rate")).unwrap_or(text))?
         }
         None => return Ok(value.into()),
     };
@@ -121,6 +121,7 @@ mod tests {
             ("max.message.bytes", "100B", "100"),
             ("cluster.inline.bytes.per.second", "1k", "1024"),
             ("producer_byte_rate", "1MiB", "1048576"),
+            ("producer_byte_rate", "100 KiB/s", "102400"),
             ("queue.buffering.max.kbytes", "2MB", "2048"),
             ("retention.ms", "-1", "-1"),
             ("retention.ms", "", ""),
@@ -146,6 +147,7 @@ mod tests {
             ("log.retention.hours", "90min", "a whole number of hours"),
             ("retention.bytes", "7d", "a size"),
             ("retention.bytes", "GiB", "a size"),
+            ("retention.bytes", "1GiB/s", "a size"),
             ("retention.bytes", "1.500MB", "a size"),
             ("retention.bytes", "1,5GB", "a size"),
             ("retention.bytes", "1..GB", "a size"),

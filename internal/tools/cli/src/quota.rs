@@ -62,6 +62,12 @@ pub struct Clients {
 }
 
 impl Clients {
+    /// Fails if a quota for these names would match nobody.
+    pub(crate) fn check_names(&self) -> Result {
+        let mut names = self.user.iter().chain(&self.client_id);
+        names.try_for_each(|it| ottla_security::QuotaEntity::check_name(it)).map_err(Failure::usage)
+    }
+
     pub(crate) fn entity(self) -> QuotaEntity {
         let name = |name: Option<String>, is_default: bool| {
             name.map(QuotaName::Named).or(is_default.then_some(QuotaName::Default)).into_iter()
@@ -76,7 +82,10 @@ impl Clients {
 pub async fn run(command: Command, context: &Context) -> Result {
     let (entity, set, unset) = match command {
         Command::List(clients) => return list(clients.entity(), context).await,
-        Command::Set { clients, quotas } => (clients.entity(), quotas, Vec::new()),
+        Command::Set { clients, quotas } => {
+            clients.check_names()?;
+            (clients.entity(), quotas, Vec::new())
+        }
         Command::Unset { clients, names } => (clients.entity(), Vec::new(), names),
     };
     if entity.names.is_empty() {

@@ -19,7 +19,8 @@ use self::index::{ANY_USER, OfKind, OfName};
 use crate::{
     Flaw, Network,
     resource::{
-        ANY, CLUSTER, MQTT_FILTER_PREFIX, Operation, Pattern, ResourceKind, has_mqtt_copies, may_grant,
+        ANY, CLUSTER, MQTT_FILTER_PREFIX, MQTT_PREFIX, Operation, Pattern, ResourceKind, has_mqtt_copies,
+        may_grant,
     },
 };
 
@@ -223,6 +224,16 @@ impl Reason {
             Self::NoAcl => false,
         }
     }
+}
+
+/// The name of an MQTT topic without its prefix. A Deny covers the topic under that name too, if the Deny's own name [`has_levels`].
+fn plain_mqtt_name(kind: ResourceKind, name: &str) -> Option<&str> {
+    name.strip_prefix(MQTT_PREFIX).filter(|_| kind == ResourceKind::Topic)
+}
+
+/// No Kafka topic has such a name.
+fn has_levels(name: &str) -> bool {
+    name.contains('/')
 }
 
 /// A permission without its resource and its principal.
@@ -456,7 +467,12 @@ impl Acls {
                 && self.rule(acl).decides(&Requester::new(client), operation) == Some(decision)
                 && (decision == Permission::Deny || may_grant(kind, &acl.name, name))
         };
-        self.list(&filter).into_iter().find(decides).map_or(otherwise, Reason::Acl)
+        let plain = plain_mqtt_name(kind, name).filter(|_| decision == Permission::Deny);
+        let of_plain = plain.into_iter().flat_map(|plain| {
+            let all = self.list(&AclFilter { name: NameFilter::Matches(plain.into()), ..filter.clone() });
+            all.into_iter().filter(|acl| has_levels(&acl.name))
+        });
+        self.list(&filter).into_iter().chain(of_plain).find(decides).map_or(otherwise, Reason::Acl)
     }
 
     /// Decides for a resource that has several names. The permissions for all of them count together.
@@ -491,6 +507,13 @@ impl Acls {
                 .any(|(_, _, rules)| requester.gets(Permission::Deny, operation, rules))
         };
         for name in names.iter().map(AsRef::as_ref) {
+            if let Some(plain) = plain_mqtt_name(kind, name)
+                && of_kind.of_name(plain).any(|(own_name, rules)| {
+                    has_levels(own_name) && requester.gets(Permission::Deny, operation, rules)
+                })
+            {
+                return false;
+            }
             // Such a topic shows the messages of others, so their permissions count too, unless an Allow names it.
             let shows_others =
                 (kind, operation) == (ResourceKind::Topic, Operation::Read) && has_mqtt_copies(name);

@@ -55,6 +55,25 @@ fn what_is_not_permitted_is_denied() {
 }
 
 #[test]
+fn a_name_with_levels_denies_an_mqtt_topic_without_the_prefix_but_grants_none() {
+    let rule = |pattern, name, permission| acl(pattern, name, "alice", Operation::Write, permission);
+    let state = "mqtt:lamp/7/state";
+    for (pattern, name, denies) in [
+        (Pattern::Literal, "lamp/7/state", true),
+        (Pattern::Prefixed, "lamp/", true),
+        (Pattern::Literal, "lamp/7", false),
+        (Pattern::Prefixed, "lamp", false),
+    ] {
+        let deny = rule(pattern, name, Permission::Deny);
+        let acls = with(&[rule(Pattern::Literal, "*", Permission::Allow), deny.clone()]);
+        assert_eq!(may(&acls, Operation::Write, state), !denies, "{name}");
+        let reason = acls.explain(&Policy::default(), ALICE, Operation::Write, ResourceKind::Topic, state);
+        assert_eq!(matches!(reason, Reason::Acl(it) if it == deny), denies, "{name}");
+        assert!(!may(&with(&[rule(pattern, name, Permission::Allow)]), Operation::Write, state), "{name}");
+    }
+}
+
+#[test]
 fn a_prefix_of_kafka_topics_grants_no_mqtt_topic_but_denies_it() {
     let prefixed = |name, permission| acl(Pattern::Prefixed, name, "alice", Operation::Read, permission);
     for prefix in ["m", "mqtt", "mqtt+"] {

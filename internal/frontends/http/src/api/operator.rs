@@ -17,8 +17,8 @@ const PAGE_ITEMS: usize = 50;
 pub(crate) async fn sessions(request: Request) -> Answer {
     let query = &request.query;
     query.allow_only(&["user", "client_id", "search", "connected", "after", "limit"])?;
-    let [user, client_id, search] =
-        ["user", "client_id", "search"].map(|name| query.text(name).map(Into::into));
+    let [user, client_id] = ["user", "client_id"].map(|name| query.text(name).map(Into::into));
+    let search = query.text("search").map(|it| it.trim().into());
     let selected = SessionQuery { user, client_id, search, connected: query.value("connected")? };
     operate(&request, OperatorCall::Sessions(selected, paging(query)?)).await
 }

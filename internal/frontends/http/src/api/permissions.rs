@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use hyper::StatusCode;
 use ottla_engine::rules::{
-    Acl, AclFilter, Client, Flaw, MQTT_FILTER_PREFIX, NameFilter, Operation, Pattern, Permission, Reason,
-    ResourceKind,
+    Acl, AclFilter, Client, Flaw, MQTT_PREFIX, NameFilter, Operation, Pattern, Permission, Reason,
+    ResourceKind, is_mqtt_name,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -15,9 +15,6 @@ use crate::{
     reply::{Answer, Error, Reply},
     request::{CLUSTER, Request, parse_json},
 };
-
-/// The prefixes of the names of MQTT topics. The MQTT server decides about them by further rules.
-const MQTT_PREFIXES: [&str; 2] = ["mqtt:", MQTT_FILTER_PREFIX];
 
 pub(crate) async fn list(request: Request) -> Answer {
     check_access(&request, Operation::Describe)?;
@@ -100,9 +97,6 @@ pub(crate) async fn check(request: Request) -> Answer {
     let kind = named("resource_type", needed("resource_type")?, &ResourceKind::ALL, ResourceKind::name)?;
     let operation = named("operation", needed("operation")?, kind.operations(), Operation::name)?;
     let name = if kind == ResourceKind::Cluster { CLUSTER } else { needed("name")? };
-    if kind == ResourceKind::Topic && MQTT_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
-        return Err(Error::invalid("this check covers the topics of Kafka, not those of MQTT"));
-    }
     let principal = format!("User:{}", needed("user")?);
     let host = query.text("host").map(address).transpose()?.unwrap_or_default();
     let client = Client { principal: &principal, host: &host };
@@ -115,10 +109,25 @@ pub(crate) async fn check(request: Request) -> Answer {
     };
     // The permission to create on the cluster covers all topics.
     let for_all = (operation == Operation::Create).then(|| explain(ResourceKind::Cluster, CLUSTER)).flatten();
-    let Some((reason, kind, name)) = for_all.filter(|it| it.0.allows()).or_else(|| explain(kind, name))
+    // A name with levels can also be a subject of the registry, which is usually a Protobuf import.
+    let is_mqtt = kind == ResourceKind::Topic
+        && matches!(operation, Operation::Read | Operation::Write)
+        && name.contains('/')
+        && !name.ends_with(".proto")
+        && request.broker().operator().serves_mqtt();
+    let is_mqtt = is_mqtt || (kind == ResourceKind::Topic && is_mqtt_name(name));
+    let name = if is_mqtt && !is_mqtt_name(name) { format!("{MQTT_PREFIX}{name}") } else { name.into() };
+    let Some((reason, kind, name)) = for_all.filter(|it| it.0.allows()).or_else(|| explain(kind, &name))
     else {
         return Ok(Reply::json(&json!({ "allowed": true, "reason": "unchecked" })));
     };
+    // The MQTT server also applies the permissions of filters and of the Kafka topic. They cannot change these two answers.
+    if is_mqtt && !matches!(reason, Reason::SuperUser | Reason::Acl(Acl { permission: Permission::Deny, .. }))
+    {
+        return Err(Error::invalid(
+            "no Deny names this MQTT topic, and this check does not cover the other permissions that decide about it",
+        ));
+    }
     let (word, rule) = match &reason {
         Reason::SuperUser => ("super_user", None),
         Reason::Acl(acl) => ("rule", Some(item(acl, None))),

@@ -76,6 +76,13 @@ pub(crate) async fn change(request: Request) -> Answer {
         value.map_or(Ok(()), |value| kind.check(value)).map_err(Error::invalid)?;
         changes.push(QuotaChange { entity: entity.clone(), kind, value });
     }
+    if changes.iter().any(|it| it.value.is_some()) {
+        entity
+            .parts()
+            .filter_map(|(_, name)| name)
+            .try_for_each(QuotaEntity::check_name)
+            .map_err(Error::invalid)?;
+    }
     if only_new {
         check_new(&request, &changes)?;
     }

@@ -293,6 +293,7 @@ impl Setup {
         if let Some(user) = &clients.user {
             warn_of_prefix(user);
         }
+        document.check(section.line, clients.check_names());
         let entity = clients.entity();
         if entity.names.is_empty() {
             let message = "name the clients with user, client-id, ip, or one of their defaults";

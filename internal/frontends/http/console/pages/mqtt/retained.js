@@ -38,7 +38,7 @@ const VALUES = {
 /** @param {{query: import("../../lib/route.js").RouteQuery}} props */
 export function RetainedValues({ query }) {
   const { bind, given, submit } = useUrlFields(PLACE, query, { filter: "" });
-  const url = withQuery("mqtt/retained", given);
+  const url = withQuery("mqtt/retained", { filter: given.filter.trim() });
   const none = html`
     <${Empty} title="No retained values yet"><p>The broker keeps the last message of a topic if it has the retain flag.</p><//>`;
   const unmatched = html`<p class="card empty">Nothing matches. In a filter, + stands for one level, and # for the rest.</p>`;

@@ -57,7 +57,7 @@ function Answer({ question }) {
   const polled = usePoll(withQuery("permissions/check", { ...question, user }));
   return loaded(polled, ({ allowed, reason, rule, resource_type, name }) => {
     // An ordered topic and its view need some permissions on both.
-    const isAboutOther = resource_type === "TOPIC" && name !== question.name;
+    const isAboutOther = resource_type === "TOPIC" && name !== question.name && name !== `mqtt:${question.name}`;
     return html`
       <div class="notice ${allowed ? "good" : "error"}">
         <h2>${allowed ? "Yes" : "No"}: ${user} ${allowed ? "may" : "may not"} ${question.operation} ${resource(question)}</h2>

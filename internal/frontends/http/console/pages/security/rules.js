@@ -61,7 +61,7 @@ export const RULES = {
       title: "Effect",
       cell: ({ permission, warning }) => html`
         <span class="badge ${permission === "DENY" ? "error" : "good"}">${permission}</span>
-        ${warning && html`<p class="muted">Matches no request: ${warning}.</p>`}`,
+        ${warning && html`<p class="name muted">Matches no request: ${warning}.</p>`}`,
     },
     { title: "Operation", cell: (it) => it.operation },
     { title: "Resource", sort: "resource", kind: "name", cell: resource },

@@ -44,7 +44,7 @@ export function Users({ broker }) {
       submit: "Remove",
       action: () => call("DELETE", url),
     });
-    const change = () => dialog.open(`New password for ${name}`, h(PasswordForm, { name }));
+    const change = () => dialog.open(`New password for ${name}`, h(PasswordForm, { name, isOwn: Boolean(own) }));
     if (!may("ALTER")) return null;
     return [
       rowButton("New password", `for ${name}`, change),
@@ -73,9 +73,9 @@ function access({ name, super_user }) {
 
 /**
  * Adds a user, or changes the password of `name`.
- * @param {{name?: string}} props
+ * @param {{name?: string, isOwn?: boolean}} props
  */
-function PasswordForm({ name }) {
+function PasswordForm({ name, isOwn }) {
   const { values, bind } = useFields({ name: "", password: "", again: "" });
   const [rotate, setRotate] = useState(false);
   async function save() {
@@ -100,5 +100,6 @@ function PasswordForm({ name }) {
       <label>Password<input ...${bind("password")} ...${secret} /></label>
       <label>Password again<input ...${bind("again")} ...${secret} /></label>
       ${name && rotation}
+      ${isOwn && html`<p class="notice warning">This is your own user. You will have to sign in again, with the new password.</p>`}
     <//>`;
 }
