@@ -11,6 +11,7 @@ mod exit_codes;
 mod files;
 mod init;
 mod kafka_scripts;
+mod keys;
 mod manners;
 mod mirror;
 mod oauth;

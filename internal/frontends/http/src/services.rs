@@ -8,7 +8,10 @@ use ottla_monitor::Monitor;
 use ottla_network::{ConnectionLimits, Passwords};
 use tokio::{sync::Semaphore, task::spawn_local};
 
-use crate::{body::BodyMemory, peer::Peer, reply::Error, searches::Searches, sessions::Sessions, workers};
+use crate::{
+    body::BodyMemory, peer::Peer, reply::Error, searches::Searches, sessions::Sessions,
+    topic_keys::TopicKeys, workers,
+};
 
 /// How many changes may run at a time.
 const CHANGES_MAX: usize = 128;
@@ -26,6 +29,7 @@ pub(crate) struct Services {
     pub(crate) registrations: Arc<Semaphore>,
     pub(crate) monitor: Rc<Monitor>,
     pub(crate) searches: Searches,
+    pub(crate) topic_keys: TopicKeys,
     pub(crate) workers: Rc<Workers>,
     /// A worker's answer to a job holds a permit until it is durable.
     pub(crate) settlements: Semaphore,
@@ -62,6 +66,7 @@ impl Services {
             changes: Arc::new(Semaphore::new(CHANGES_MAX)),
             registrations: Arc::new(Semaphore::new(CHANGES_MAX)),
             searches,
+            topic_keys: TopicKeys::open(),
             monitor,
         })
     }

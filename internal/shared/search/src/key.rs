@@ -1,6 +1,4 @@
-//! A key that a user looks up, and the partitions to which producers send it.
-
-use ottla_records::key_hash;
+//! A key that a user looks up.
 
 use crate::{Encoding, Host, Scope, json::Json};
 
@@ -51,22 +49,5 @@ impl Key {
                 && host
                     .decode(Scope::Key, bytes)
                     .is_some_and(|json| host.has_space(TREE_GROWTH * json.len()) && self.is_decoded(&json))
-    }
-
-    /// The partition that Java's client chooses, and then those of librdkafka and sarama if they differ.
-    /// A key with a schema can be in any.
-    pub fn partitions(&self, count: usize) -> Vec<usize> {
-        if self.has_schema() {
-            return (0..count).collect();
-        }
-        let mut partitions = Vec::new();
-        for hash in [key_hash::murmur2, key_hash::crc32, key_hash::fnv1a] {
-            for partition in self.forms.iter().map(|bytes| hash(bytes) as usize % count.max(1)) {
-                if !partitions.contains(&partition) {
-                    partitions.push(partition);
-                }
-            }
-        }
-        partitions
     }
 }

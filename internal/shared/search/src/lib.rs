@@ -1,4 +1,4 @@
-//! Finds, decodes, exports and counts records. The console, the HTTP API and the command line share it. It reads no log itself.
+//! Finds, decodes, exports and counts records, and places keys. The console, the HTTP API and the command line share it. It reads no log itself.
 //!
 //! | module | contents |
 //! |---|---|
@@ -9,7 +9,9 @@
 //! | `filter` | a condition in JMESPath |
 //! | `time` | a date, or milliseconds |
 //! | `encoding`, `transcode` | numbers, hex, MessagePack and CBOR as text |
-//! | `key` | whether a record has a key, and the partitions in which the key can be |
+//! | `key` | whether a record has a key |
+//! | `placement`, `newest_keys` | the partition for a key, by the hash that a topic's producers use |
+//! | `tombstones` | the other partitions that a tombstone must reach |
 //! | `json` | whether two texts of JSON have the same value |
 //! | `json_hash` | whether exported JSON was edited |
 //! | `export` | a record as a line of JSON or CSV |
@@ -24,12 +26,15 @@ mod folded;
 mod json;
 mod json_hash;
 mod key;
+mod newest_keys;
 mod pattern;
+mod placement;
 mod query;
 mod required;
 #[cfg(test)]
 mod tests;
 mod time;
+mod tombstones;
 mod transcode;
 mod unescaped;
 
@@ -41,9 +46,12 @@ pub use self::{
     filter::Filter,
     json_hash::JsonHash,
     key::Key,
+    newest_keys::{NewestKeys, SeenKey},
     pattern::{Case, Pattern},
+    placement::{KeyHash, Placement},
     query::Query,
     time::parse_time,
+    tombstones::{KeyIndex, PendingCopies, StrayKey},
 };
 
 /// A record, wherever it was read.
@@ -80,9 +88,6 @@ pub trait Host {
 /// The warning about records that did not match after [`Host::lacks_schema`].
 pub const UNDECODED_WARNING: &str =
     "the filter skipped records that seem to have a schema, but were not decoded";
-
-/// The warning about a last value from outside [`Key::partitions`]. Compaction may have removed a newer tombstone in those.
-pub const STRAY_KEY_WARNING: &str = "the key is outside the partitions that its hashes choose. If it was deleted after the topic had grown, this value is outdated";
 
 /// The warning about records that did not match after [`Host::cannot_parse`].
 pub fn unparsed_warning(count: u64) -> String {

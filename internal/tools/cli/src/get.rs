@@ -1,13 +1,13 @@
 //! `ottla get`: the last value of a key. It reads backwards, in windows that grow.
 //!
-//! Producers with different hashes send a key to different partitions. Of the last records in those, the newest counts.
-//! If they lack the key, the other partitions follow, because the topic may have grown since the key was written.
+//! A key can be in any partition, because producers hash differently and topics grow. Of its last records in all partitions, the
+//! newest counts. Once the command has found one, it reads only the records of the other partitions that are not older.
 
-use std::{ops::Range, slice};
+use std::{collections::BTreeMap, ops::Range};
 
-use ottla_client::{Admin, consumer::Record};
+use ottla_client::{Admin, config::IsolationLevel, consumer::Record};
 use ottla_schema::ProtobufChoice;
-use ottla_search::{Encoding, Key, STRAY_KEY_WARNING};
+use ottla_search::Encoding;
 
 use crate::{
     consume::{
@@ -15,19 +15,20 @@ use crate::{
         compaction::RENEWALS_MAX,
         decode::{self, Decoder},
         output::Output,
-        read_all,
+        range_reader::{RangeReader, Unread},
+        source::note_hidden,
         template::Template,
     },
     context::Context,
     failure::{Exit, Failure, Result},
     interrupt::Interrupt,
     lookup::{self, Partition},
+    open_transactions,
     position::Position,
-    terminal,
 };
 
 /// The offsets in the first window, and how many times larger each next one is.
-const FIRST_WINDOW: i64 = 4096;
+const FIRST_WINDOW: i64 = 512;
 const GROWTH: i64 = 8;
 
 /// The flags of `ottla get`.
@@ -38,7 +39,7 @@ pub struct Flags {
     /// The key
     #[arg(allow_negative_numbers = true)]
     key: String,
-    /// Look in this partition [default: first those that the usual hashes of the key choose]
+    /// Look in this partition [default: all]
     #[arg(long, short)]
     partition: Option<i32>,
     /// How to print the record, as for consume [default: '%s\n']
@@ -60,27 +61,11 @@ pub struct Flags {
 
 /// The lookup in one partition.
 struct Scan {
+    partition: Partition,
     unread: Range<i64>,
     /// The offset from which it goes back.
     end: i64,
     has_found: bool,
-}
-
-/// Keeps the last record with a key.
-struct Last<'a> {
-    key: Key,
-    /// The decoder of the output does not suit, because its template may leave the key out.
-    decoder: Decoder<'a>,
-    record: Option<Record>,
-}
-
-impl Sink for Last<'_> {
-    fn take(&mut self, record: Record) -> Result {
-        if self.decoder.has_key(&record, &self.key)? {
-            self.record = Some(record);
-        }
-        Ok(())
-    }
 }
 
 /// Prints the last committed record of a key. A missing or deleted key is a failure.
@@ -88,28 +73,20 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     let Flags { topic, key: text, partition, format, key_as, value_as, protobuf_as, schema_registry } = flags;
     let reading =
         consume::Flags { key_as, value_as, protobuf_as, schema_registry, quiet: true, ..Default::default() };
+    // The decoder of the output does not suit, because its template may leave the key out.
     let mut decoder = Decoder::new(&reading, None, context)?;
     let shape = consume::Flags { format, ..reading };
     let mut output = Output::new(&shape, context)?;
-    let admin = context.admin().await?;
+    let kafka = context.connect(&[], &[]).await?;
+    let admin = kafka.admin();
     output.decoder.connect(&admin);
     let description = lookup::topic(&admin, &topic).await?;
     decoder.connect(&admin);
-    let mut last = Last { key: decoder.parse_key(&text, &topic)?, decoder, record: None };
-    let by_hash =
-        || Vec::from_iter(last.key.partitions(description.partitions.len()).into_iter().map(|it| it as i32));
-    let numbers = partition.map_or_else(by_hash, |it| vec![it]);
-    let interrupt = Interrupt::listen()?;
-    let candidates = lookup::partitions(&description, &numbers)?;
-    let mut newest = find(&mut last, &candidates, &admin, &interrupt, context).await?;
-    if newest.is_none() && partition.is_none() {
-        let mut others = lookup::partitions(&description, &[])?;
-        others.retain(|it| !candidates.contains(it));
-        newest = find(&mut last, &others, &admin, &interrupt, context).await?;
-        if newest.as_ref().is_some_and(|it| it.value().is_some()) {
-            terminal::note(&format!("Warning: {STRAY_KEY_WARNING}."));
-        }
-    }
+    let key = decoder.parse_key(&text, &topic)?;
+    let mut has_key = |record: &Record| decoder.has_key(record, &key);
+    let partitions = lookup::partitions(&description, partition.as_slice())?;
+    let mut reader = RangeReader::new(kafka, topic.as_str().into(), IsolationLevel::ReadCommitted, context);
+    let newest = find(&mut has_key, &partitions, &mut reader, &admin).await?;
     if let Some(record) = newest {
         if record.value().is_some() {
             return output.take(record).and_then(|()| output.flush());
@@ -123,63 +100,87 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
 
 /// The newest of the last records that these partitions have of a key.
 async fn find(
-    last: &mut Last<'_>,
-    candidates: &[Partition],
+    has_key: &mut dyn FnMut(&Record) -> Result<bool>,
+    partitions: &[Partition],
+    reader: &mut RangeReader,
     admin: &Admin,
-    interrupt: &Interrupt,
-    context: &Context,
 ) -> Result<Option<Record>> {
-    if candidates.is_empty() {
-        return Ok(None);
-    }
-    let mut newest = None::<Record>;
-    let mut window = FIRST_WINDOW;
-    let firsts = Position::Beginning.offsets(admin, candidates).await?;
-    let ends = Position::End.offsets(admin, candidates).await?;
-    let mut scans = Vec::from_iter(firsts.iter().zip(ends).map(|(first, end)| Scan {
-        unread: *first..end,
-        end,
+    let interrupt = Interrupt::listen()?;
+    let firsts = Position::Beginning.offsets(admin, partitions).await?;
+    let mut scans = Vec::from_iter(partitions.iter().zip(firsts).map(|(partition, first)| Scan {
+        partition: partition.clone(),
+        unread: first..first,
+        end: first,
         has_found: false,
     }));
-    let is_finished = |scans: &[Scan]| scans.iter().all(|it| it.unread.is_empty());
-    let mut renewals = 0;
-    // The partitions take turns, so that one without the key is not read to its start.
-    while !is_finished(&scans) {
-        for ((candidate, Scan { unread: rest, has_found, .. }), first) in
-            candidates.iter().zip(&mut scans).zip(&firsts)
-        {
-            if let Some(record) = newest.as_ref().filter(|_| rest.start < rest.end) {
-                let later = Position::Time(record.timestamp().saturating_add(1).max(0));
-                rest.start = rest.start.max(later.offsets(admin, slice::from_ref(candidate)).await?[0]);
+    let mut newest = None::<Record>;
+    // A producer may write the key again during a pass, and compaction may remove the older record.
+    for pass in 0..=RENEWALS_MAX {
+        extend(&mut scans, admin, pass == 0).await?;
+        let mut window = FIRST_WINDOW;
+        loop {
+            if let Some(record) = &newest {
+                skip_older(&mut scans, record.timestamp(), admin).await?;
             }
-            if rest.start >= rest.end {
-                continue;
+            let mut windows = Unread::new();
+            for Scan { partition, unread, .. } in scans.iter_mut().filter(|it| !it.unread.is_empty()) {
+                let start = unread.end.saturating_sub(window).max(unread.start);
+                windows.insert(partition.1 as usize, start..unread.end);
+                unread.end = start;
             }
-            let start = rest.end.saturating_sub(window).max(rest.start);
-            let range = consume::Flags {
-                topics: vec![candidate.0.to_string()],
-                partition: vec![candidate.1],
-                from: Some(if start == *first { Position::Beginning } else { Position::Offset(start) }),
-                until: Some(Position::Offset(rest.end)),
-                read_committed: true,
-                stops_at_transactions: true,
-                ..Default::default()
+            if windows.is_empty() {
+                break;
+            }
+            let mut lasts = BTreeMap::new();
+            let mut keep = |record: Record| {
+                if has_key(&record)? {
+                    lasts.insert(record.partition(), record.into_owned());
+                }
+                Ok(())
             };
-            read_all(&range, last, interrupt, context).await?;
-            *has_found = last.record.is_some();
-            rest.end = if *has_found { rest.start } else { start };
-            newest = last.record.take().into_iter().chain(newest).max_by_key(Record::timestamp);
-        }
-        window = window.saturating_mul(GROWTH);
-        // A producer may have written the key again since, and compaction may have removed the older record.
-        if is_finished(&scans) && scans.iter().any(|it| !it.has_found) && renewals < RENEWALS_MAX {
-            let ends = Position::End.offsets(admin, candidates).await?;
-            for (scan, end) in scans.iter_mut().zip(ends).filter(|(it, _)| !it.has_found) {
-                scan.unread = scan.end..end;
-                scan.end = end;
+            reader.read(&mut windows, &mut keep, &interrupt).await?;
+            for scan in scans.iter_mut().filter(|it| lasts.contains_key(&it.partition.1)) {
+                scan.unread.end = scan.unread.start;
+                scan.has_found = true;
             }
-            renewals += 1;
+            // A tombstone reaches each partition with its key, so a value with the same timestamp was written after it.
+            let recency = |it: &Record| (it.timestamp(), it.value().is_some(), it.partition());
+            newest = lasts.into_values().chain(newest).max_by_key(recency);
+            window = window.saturating_mul(GROWTH);
+        }
+        scans.retain(|it| !it.has_found);
+        if scans.is_empty() {
+            break;
         }
     }
     Ok(newest)
+}
+
+/// Gives finished scans the committed offsets after their ends.
+async fn extend(scans: &mut [Scan], admin: &Admin, notes_transactions: bool) -> Result {
+    let partitions = Vec::from_iter(scans.iter().map(|it| it.partition.clone()));
+    let ends = Position::End.offsets(admin, &partitions).await?;
+    let held = BTreeMap::from_iter(open_transactions::held_back(admin, &partitions).await?);
+    if notes_transactions {
+        held.iter().for_each(|(partition, offset)| note_hidden(partition, *offset));
+    }
+    for (scan, end) in scans.iter_mut().zip(ends) {
+        let end = held.get(&scan.partition).map_or(end, |held| end.min(*held)).max(scan.end);
+        scan.unread = scan.end..end;
+        scan.end = end;
+    }
+    Ok(())
+}
+
+/// Leaves out the offsets before the first record with this time or a later one.
+async fn skip_older(scans: &mut [Scan], time: i64, admin: &Admin) -> Result {
+    let unfinished = Vec::from_iter(scans.iter_mut().filter(|it| !it.unread.is_empty()));
+    let partitions = Vec::from_iter(unfinished.iter().map(|it| it.partition.clone()));
+    if !partitions.is_empty() {
+        let starts = Position::Time(time.max(0)).offsets(admin, &partitions).await?;
+        for (scan, start) in unfinished.into_iter().zip(starts) {
+            scan.unread.start = scan.unread.start.max(start);
+        }
+    }
+    Ok(())
 }

@@ -1,9 +1,15 @@
 //! Both formats of producing, and the rules of topics.
 
+use std::{collections::BTreeMap, ops::Range};
+
 use ottla_client::producer::partitioner::KeyHash;
 use ottla_testing_internal::schemas::{IDS, ORDER, OTHER, PAYLOADS, TRUNCATED, VALID};
 
 use super::*;
+use crate::{
+    cli::shell::Shell,
+    http::admin::{allow, secured},
+};
 
 #[test]
 fn keys_choose_partitions_as_in_java_and_a_bad_record_stops_all() {
@@ -120,4 +126,91 @@ fn a_request_names_its_records_with_wrong_schemas() {
     }
     assert_eq!(web.call("POST", "/api/v1/topics/t/records", &json!({"records": [{"value": "x"}]})).0, 400);
     assert_eq!(web.get("/api/v1/topics/t")["records"], 3);
+}
+
+/// The partitions whose last record with this key has a value.
+fn holders(web: &Web, topic: &str, key: &str) -> Vec<i64> {
+    let records = read(web, topic, "order=oldest&limit=1000").0;
+    let with_key = records.as_array().unwrap().iter().filter(|it| it["key"]["text"] == key);
+    let last = BTreeMap::from_iter(with_key.map(|it| (it["partition"].as_i64().unwrap(), &it["value"])));
+    last.into_iter().filter(|it| !it.1.is_null()).map(|it| it.0).collect()
+}
+
+fn in_partitions(key: &str, partitions: Range<i32>) -> Value {
+    partitions.map(|it| json!({"key": key, "value": "old", "partition": it})).collect()
+}
+
+#[test]
+fn keys_follow_the_hash_of_their_topic() {
+    let web = Web::start(&[]);
+    let keys = Vec::from_iter((0..20).map(|it| format!("customer-{it}")));
+    for (topic, hash) in [("crc", KeyHash::Crc32), ("fnv", KeyHash::Fnv1a)] {
+        create(&web, topic, 6, json!({"cleanup.policy": "compact"}));
+        let partition = |key: &String| hash.of(key.as_bytes()) % 6;
+        send(
+            &web,
+            topic,
+            keys.iter().map(|it| json!({"key": it, "value": "old", "partition": partition(it)})).collect(),
+        );
+        for value in [json!("new"), Value::Null] {
+            let sent = send(&web, topic, keys.iter().map(|it| json!({"key": it, "value": value})).collect());
+            assert_eq!(column(&sent, "/partition"), Value::from_iter(keys.iter().map(partition)));
+        }
+        assert_eq!(web.get(&format!("{TOPICS}/{topic}"))["records"], 60);
+    }
+}
+
+#[test]
+fn a_tombstone_reaches_each_partition_with_its_key_before_the_next_value() {
+    let web = Web::start(&[]);
+    create(&web, "t", 4, json!({"cleanup.policy": "compact", "order.view": "view"}));
+    send(&web, "t", in_partitions("a", 0..4));
+    let sent = send(&web, "t", json!([{"key": "a", "value": null}]));
+    assert_eq!(json!([column(&sent, "/offset"), holders(&web, "t", "a")]), json!([[1], []]));
+
+    // This key arrives after the broker has read the topic.
+    send(&web, "t", in_partitions("b", 0..4));
+    send(&web, "t", json!([{"key": "b", "value": null, "partition": 0}]));
+    assert_eq!(holders(&web, "t", "b"), [1, 2, 3]);
+    let sent = send(&web, "t", json!([{"key": "b", "value": null}, {"key": "b", "value": "new"}]));
+    assert_eq!(json!(holders(&web, "t", "b")), json!([sent[1]["partition"]]));
+    assert_eq!(read(&web, "view", "limit=1").0[0]["value"]["text"], "new");
+
+    assert_eq!(web.call("PATCH", &format!("{TOPICS}/t"), &json!({"partitions": 7})).0, 200);
+    let mut records = in_partitions("c", 0..7);
+    records.as_array_mut().unwrap().extend(["b", "c"].map(|key| json!({"key": key, "value": null})));
+    send(&web, "t", records);
+    assert_eq!(json!([holders(&web, "t", "b"), holders(&web, "t", "c")]), json!([[], []]));
+}
+
+#[test]
+fn a_tombstone_shows_no_keys_to_a_user_who_may_only_write() {
+    let mut web = secured();
+    for (topic, policy) in [("t", "compact"), ("plain", "delete")] {
+        create(&web, topic, 4, json!({"cleanup.policy": policy}));
+        send(&web, topic, in_partitions("a", 1..3));
+        allow(&web, "WRITE", "TOPIC", topic);
+    }
+    web.log_in("ann", "secret");
+    for (topic, count) in [("t", 10), ("plain", 4)] {
+        send(&web, topic, json!([{"key": "a", "value": null}, {"key": "missing", "value": null}]));
+        assert_eq!(web.get(&format!("{TOPICS}/{topic}"))["records"], count);
+    }
+    web.log_in("admin", "secret");
+    assert_eq!(json!(holders(&web, "t", "a")), json!([]));
+}
+
+#[test]
+fn a_value_outlives_a_tombstone_with_the_same_timestamp_in_another_partition() {
+    let web = Web::start(&[]);
+    create(&web, "t", 3, json!({}));
+    for partition in 0..3 {
+        let key = partition.to_string();
+        let record = |it| json!({"key": key, "value": (it == partition).then_some("v"), "partition": it});
+        send(&web, "t", (0..3).map(record).collect());
+        let mut response = web.request("GET", &format!("{TOPICS}/t/last?key={key}"), &[], &[]);
+        let answer = response.body_mut().read_to_string().unwrap();
+        assert!(answer.contains(r#""text":"v""#), "{answer}");
+        Shell::new(web.broker.addresses[0]).check(&format!("ottla get t {key}"), "v");
+    }
 }

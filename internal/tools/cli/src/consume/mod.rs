@@ -1,5 +1,6 @@
 //! `ottla consume`: `source` reads the chosen records, `matching` filters them, `decode` and `template` shape them, and
-//! `output` writes them. `ottla get` and `ottla topic analyze` read in the same way, and `share` reads from a queue.
+//! `output` writes them. `ottla topic analyze` reads in the same way, and `share` reads from a queue.
+//! `range_reader` serves the commands that look for keys.
 
 pub(crate) mod compaction;
 pub(crate) mod decode;
@@ -7,10 +8,11 @@ mod growth;
 pub(crate) mod matching;
 pub(crate) mod output;
 mod range;
+pub(crate) mod range_reader;
 mod schemas;
 pub(crate) mod share;
 mod share_batch;
-mod source;
+pub(crate) mod source;
 pub mod template;
 pub(crate) mod unreadable;
 

@@ -466,6 +466,6 @@ fn hidden_records((topic, number): &Partition, offset: i64) -> String {
     format!("hides the records of {topic}:{number} from offset {offset}")
 }
 
-fn note_hidden(partition: &Partition, offset: i64) {
+pub fn note_hidden(partition: &Partition, offset: i64) {
     terminal::note(&format!("An open transaction {}.", hidden_records(partition, offset)));
 }

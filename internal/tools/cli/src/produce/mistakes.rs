@@ -3,7 +3,11 @@
 use ottla_client::{Admin, Record, admin::ConfigResource};
 
 use super::Flags;
-use crate::{lookup::SCHEDULE_TARGET, terminal};
+use crate::{
+    failure::{Failure, Result},
+    lookup::SCHEDULE_TARGET,
+    terminal,
+};
 
 /// The first bytes of a compressed file, its format, and what to do.
 const COMPRESSED: [(&[u8], &str, &str); 6] = [
@@ -15,20 +19,32 @@ const COMPRESSED: [(&[u8], &str, &str); 6] = [
     (b"PK\x03\x04", "zip", "Unpack it, or save a spreadsheet as CSV,"),
 ];
 
-/// A warning about the input, from its first line.
-pub fn of_first_line(line: &[u8], flags: &Flags) -> Option<String> {
+/// Refuses an input whose first line shows that its records would be garbage.
+pub fn check_first_line(line: &[u8], flags: &Flags) -> Result {
+    let refuse = |what: &str, advice: &str| {
+        // Kafka's console producer sends any input, and has no flag to insist.
+        if flags.console.is_some() {
+            terminal::note(&format!("warning: {what}."));
+            return Ok(());
+        }
+        Err(Failure::usage(what).hint(format!("{advice} To send the input as it is, add --exact.")))
+    };
     if flags.exact || !flags.has_lines() {
-        return None;
+        return Ok(());
     }
     if let Some((_, format, advice)) = COMPRESSED.iter().find(|(start, ..)| line.starts_with(start)) {
-        return Some(format!(
-            "the input is compressed with {format}, so its lines are binary pieces. {advice} to send the text in it."
-        ));
+        return refuse(
+            &format!("the input is compressed with {format}, so its lines are binary pieces"),
+            &format!("{advice} to send the text in it."),
+        );
     }
-    (flags.delimiter.is_none() && line.trim_ascii_end().contains(&b'\r')).then(|| {
-        r"a carriage return alone does not end a line, so several lines become one record. Add --delimiter '\r' to split them."
-            .into()
-    })
+    if flags.delimiter.is_none() && line.trim_ascii_end().contains(&b'\r') {
+        return refuse(
+            "a carriage return alone does not end a line, so several lines would become one record",
+            r"Add --delimiter '\r' to split them.",
+        );
+    }
+    Ok(())
 }
 
 /// The name of the record's header that asks for a later delivery, if it has one.

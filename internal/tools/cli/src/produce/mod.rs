@@ -1,5 +1,6 @@
 //! `ottla produce`: `input` splits the input, `parser` makes a record of each piece, and `sender` sends and counts.
-//! `mistakes` warns of input that is not lines of text, and `encode` applies schemas.
+//! `keys` chooses the partitions of keys.
+//! `mistakes` refuses input that is not lines of text, and `encode` applies schemas.
 //! `spool` keeps lines on the disk, and `supervisor` runs the program that writes them.
 
 mod encode;
@@ -7,6 +8,7 @@ mod encode;
 pub mod fuzzing;
 mod input;
 mod json_record;
+mod keys;
 mod mistakes;
 mod parser;
 mod sender;
@@ -28,6 +30,7 @@ use ottla_client::{
 
 use self::{
     input::{Next, Splitter},
+    keys::Keys,
     parser::Parser,
     sender::{Failures, Outcomes, Sender, Sink},
 };
@@ -82,10 +85,10 @@ pub struct Flags {
     /// Decompress the input, which is in the format of gzip
     #[arg(long)]
     gunzip: bool,
-    /// Keep carriage returns and byte-order marks, do not convert UTF-16, and do not warn of binary input
+    /// Keep carriage returns and byte-order marks, do not convert UTF-16, and accept binary input
     #[arg(long)]
     exact: bool,
-    /// The partition [default: by the key's hash, as in Java]
+    /// The partition [default: where the topic has the key]
     #[arg(long, short, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
     #[command(flatten)]
@@ -158,6 +161,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     };
     let parser =
         Parser::new(&flags, partitions, flags.schemas.encoders(&flags.topic, &kafka.admin(), context)?);
+    let keys = Keys::new(&kafka, &flags, partitions, context);
     terminal::take_over_progress();
     let failures = Arc::new(Failures::default());
     let has_deadline = context.has_own_timeout()
@@ -169,14 +173,15 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         let transaction = producer.begin().await?;
         let sender = Sender::new(kafka, Sink::Transaction(&transaction), failures)?;
         let interrupt = sender.interrupt.clone();
-        let sent = send_all(sender, &flags, &parser, context).await;
+        let sent = send_all(sender, keys, &flags, &parser, context).await;
         if interrupt.has_arrived() && context.exit() == Exit::Success {
             context.fail(Failure::new(Exit::Interrupted, "interrupted before the commit"));
         }
         end(transaction, sent.written + sent.not_written + sent.maybe_written, context).await
     } else {
         let producer = builder.build()?;
-        send_all(Sender::new(kafka, Sink::Producer(&producer), failures)?, &flags, &parser, context).await
+        send_all(Sender::new(kafka, Sink::Producer(&producer), failures)?, keys, &flags, &parser, context)
+            .await
     };
     if acks(&flags, context) == "0" {
         outcomes.maybe_written += std::mem::take(&mut outcomes.written);
@@ -188,10 +193,16 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     }
 }
 
-async fn send_all(mut sender: Sender<'_>, flags: &Flags, parser: &Parser<'_>, context: &Context) -> Outcomes {
+async fn send_all(
+    mut sender: Sender<'_>,
+    mut keys: Option<Keys>,
+    flags: &Flags,
+    parser: &Parser<'_>,
+    context: &Context,
+) -> Outcomes {
     for path in flags.paths().chain(flags.files.is_empty().then(|| input::STANDARD.into())) {
         if context
-            .check(send_file(&path, flags, parser, record_bytes_max(context), &mut sender).await)
+            .check(send_file(&path, flags, parser, record_bytes_max(context), &mut keys, &mut sender).await)
             .is_none()
         {
             break;
@@ -234,6 +245,7 @@ async fn send_file(
     flags: &Flags,
     parser: &Parser<'_>,
     record_bytes_max: usize,
+    keys: &mut Option<Keys>,
     sender: &mut Sender<'_>,
 ) -> Result {
     let file = input::open(path).map_err(|error| unreadable(path, error))?;
@@ -260,19 +272,23 @@ async fn send_file(
         failure.message = format!("{place}: {}", failure.message);
         failure
     };
-    let warn = |line, text: &[u8]| {
-        if line == 1
-            && let Some(warning) = mistakes::of_first_line(text, flags)
-        {
-            terminal::note(&format!("ottla: warning: {}", at(line, Failure::usage(warning)).message));
-        }
+    let check = |line, text: &[u8]| match line {
+        1 => mistakes::check_first_line(text, flags),
+        _ => Ok(()),
     };
     while !sender.has_failed() {
-        match splitter.next().inspect_err(|_| warn(line, splitter.pending())).map_err(|it| at(line, it))? {
+        // The wrong kind of input also explains a line that is too long.
+        let next =
+            splitter.next().map_err(|failure| check(line, splitter.pending()).err().unwrap_or(failure));
+        match next.map_err(|it| at(line, it))? {
             Next::Piece(piece) => {
-                warn(line, &piece);
-                if let Some(record) = parser.record(piece).map_err(|it| at(line, it))? {
-                    sender.send(record).await.map_err(|it| at(line, it))?;
+                check(line, &piece).map_err(|it| at(line, it))?;
+                if let Some(mut record) = parser.record(piece).map_err(|it| at(line, it))? {
+                    let sent = match keys.as_mut() {
+                        Some(keys) if !keys.try_place(&mut record) => keys.send(record, sender).await,
+                        _ => sender.send(record).await,
+                    };
+                    sent.map_err(|it| at(line, it))?;
                 }
                 line += 1;
             }
@@ -287,7 +303,7 @@ async fn send_file(
                     Err(error) if error.kind() != ErrorKind::WouldBlock => {
                         return Err(unreadable(path, error));
                     }
-                    _ => {}
+                    _ => keys.iter_mut().for_each(Keys::note_input),
                 }
             }
             Next::End => break,

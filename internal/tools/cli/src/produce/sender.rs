@@ -169,11 +169,20 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// Waits for the outcomes of the queued records.
-    pub async fn finish(mut self) -> Outcomes {
-        while !self.interrupt.has_arrived() && either!(self.sink, flush(PROGRESS_INTERVAL).await).is_err() {
+    /// Waits until the queued records have their outcomes. Only a signal makes it fail.
+    pub async fn flush(&mut self) -> Result {
+        while !self.interrupt.has_arrived() {
+            if either!(self.sink, flush(PROGRESS_INTERVAL).await).is_ok() {
+                return Ok(());
+            }
             self.show_progress();
         }
+        Err(interrupted())
+    }
+
+    /// Waits for the outcomes of the queued records, and counts them.
+    pub async fn finish(mut self) -> Outcomes {
+        let _ = self.flush().await;
         if let Sink::Producer(producer) = self.sink {
             producer.close(PATIENCE).await;
         }

@@ -1,6 +1,6 @@
 //! Does the work of a Kafka producer: chooses partitions, and builds batches that the topic accepts.
 
-use std::{collections::HashMap, convert::Infallible, sync::Arc};
+use std::{collections::HashMap, convert::Infallible, mem, sync::Arc};
 
 use bytes::Bytes;
 use ottla_budget::Reservation;
@@ -9,8 +9,12 @@ use ottla_engine::{
     records::schemas::{RegistryUser, ValidationError, Validator},
 };
 use ottla_records::{BatchBuilder, NewHeader, NewRecord, Offset, ProduceLimits, TimestampMs};
+use ottla_search::{KeyHash, KeyIndex, PendingCopies, Placement, StrayKey};
 use serde_json::value::RawValue;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::{
+    sync::OwnedMutexGuard,
+    task::{JoinHandle, spawn_blocking},
+};
 
 use super::{
     encode::Encoder,
@@ -18,12 +22,14 @@ use super::{
     memory::RequestMemory,
     report::Reporter,
 };
-use crate::{body::counted, reply::Error};
+use crate::{body::counted, reply::Error, topic_keys::CountedIndex};
 
 /// About how much memory a record takes in the lists of records, indexes and outcomes.
 const LISTS_BYTES: usize = 64;
 /// About the size of its part of the response.
 const ANSWER_BYTES: usize = 96;
+/// About the memory of a tombstone's copy besides its bytes, which may be alone in their batch.
+const COPY_BYTES: usize = 128;
 /// The most that the reason for a refused record counts.
 const REASON_BYTES_MAX: usize = 352;
 
@@ -42,6 +48,13 @@ pub(super) fn list(start: &str, outcomes: &[Outcome], json: fn(&Outcome) -> Stri
 /// The rules for building the batches of a request.
 pub(super) struct Rules {
     pub(super) topic: Arc<Topic>,
+    /// `None` until it is looked up, which only a record with a key needs.
+    pub(super) hash: Option<KeyHash>,
+    /// Without an index, a tombstone goes to all partitions.
+    pub(super) index: Option<OwnedMutexGuard<CountedIndex>>,
+    /// Whether the request may still ask for the index. Its user must be allowed to read the topic, because the ends of the
+    /// partitions show where the copies of a tombstone have gone.
+    pub(super) may_search: bool,
     /// Records without a key go to the partitions in turn. This one had the last turn.
     pub(super) keyless: usize,
     /// If this broker reaches only some of the partitions, records without a key go to these.
@@ -60,32 +73,87 @@ pub(super) struct Rules {
 pub(super) struct Batch {
     pub(super) partition: usize,
     pub(super) bytes: Bytes,
-    /// The indexes of its records in the request.
+    /// The indexes of its records in the request. The copies of a tombstone have its index.
     pub(super) indexes: Vec<usize>,
 }
 
-/// The batches, an outcome for each record, and the memory for the outcomes and the response. [`Batch::report`] completes the
-/// outcomes that are no error.
-pub(super) type Prepared = (Vec<Batch>, Vec<Outcome>, Reservation);
+/// The rounds of batches, an outcome for each record, and the memory for the outcomes and the response. [`Batch::report`] completes
+/// the outcomes that are no error. A new round begins where a record must wait for the [copies of a tombstone](PendingCopies).
+pub(super) type Prepared = (Vec<Vec<Batch>>, Vec<Outcome>, Reservation);
+
+pub(super) enum Attempt {
+    Prepared(Prepared),
+    /// The caller must look up the hash, and the index if there are tombstones. No record was touched.
+    NeedsKeys {
+        rules: Box<Rules>,
+        has_tombstones: bool,
+    },
+}
+
+/// The unfinished batches of each partition, with the indexes of their records.
+#[derive(Default)]
+struct Round(HashMap<usize, Vec<(BatchBuilder, Vec<usize>)>>);
 
 impl Batch {
-    /// Sets the outcomes of its records, from the offset of the first.
+    /// Sets the outcomes of its records, from the offset of the first. A copy counts only if it fails.
     pub(super) fn report(&self, base: Result<Offset, Error>, outcomes: &mut [Outcome]) {
         let base = base.map_err(Arc::new);
         for (delta, index) in (0..).zip(&self.indexes) {
-            outcomes[*index] = base.clone().map(|base| (self.partition, base.plus(delta)));
+            if outcomes[*index].as_ref().is_ok_and(|it| it.0 == self.partition || base.is_err()) {
+                outcomes[*index] = base.clone().map(|base| (self.partition, base.plus(delta)));
+            }
         }
+    }
+}
+
+impl Round {
+    fn push(
+        &mut self,
+        partition: usize,
+        index: usize,
+        record: &NewRecord<'_>,
+        batch_bytes: usize,
+    ) -> Result<(), Error> {
+        let batches = self.0.entry(partition).or_default();
+        let last = batches.pop_if(|(builder, _)| builder.would_be_size(record) <= batch_bytes);
+        let (builder, indexes) = batches.push_mut(last.unwrap_or_default());
+        builder.push(record).map_err(Error::invalid)?;
+        indexes.push(index);
+        Ok(())
+    }
+
+    fn finish(self) -> Result<Vec<Batch>, Error> {
+        let mut batches = Vec::new();
+        for (partition, builders) in self.0 {
+            for (builder, indexes) in builders {
+                batches.push(Batch { partition, bytes: builder.build().map_err(Error::invalid)?, indexes });
+            }
+        }
+        Ok(batches)
     }
 }
 
 impl Rules {
     /// Turns a body into batches, on another thread.
-    pub(super) fn prepare(mut self, body: Bytes, parser: Parser) -> JoinHandle<Result<Prepared, Error>> {
-        spawn_blocking(move || self.parse(&body, parser))
+    pub(super) fn prepare(
+        mut self: Box<Self>,
+        body: Bytes,
+        parser: Parser,
+    ) -> JoinHandle<Result<Attempt, Error>> {
+        spawn_blocking(move || {
+            let records = input::records(&body)?;
+            let has_tombstones = self.may_search
+                && self.copies_tombstones()
+                && records.iter().any(|it| input::is_unplaced_tombstone(it));
+            if has_tombstones || (self.hash.is_none() && records.iter().any(|it| input::has_unplaced_key(it)))
+            {
+                return Ok(Attempt::NeedsKeys { rules: self, has_tombstones });
+            }
+            self.parse(&body, &records, parser).map(Attempt::Prepared)
+        })
     }
 
-    fn parse(&mut self, body: &[u8], parser: Parser) -> Result<Prepared, Error> {
-        let records = input::records(body)?;
+    fn parse(&mut self, body: &[u8], records: &[&RawValue], parser: Parser) -> Result<Prepared, Error> {
         let broker = self.broker.clone();
         let largest = records.iter().map(|it| it.get().len()).max().unwrap_or(0);
         // An ordinary body has reserved a decoded copy of all records, but they are decoded one at a time.
@@ -98,12 +166,12 @@ impl Rules {
         memory.add((records.len() * LISTS_BYTES).saturating_sub(unused) + records.len() * ANSWER_BYTES)?;
         let mut encoder = Encoder::new(&broker, memory);
         if let Some(user) = &self.registry_user {
-            encoder.fetch(&records, user, &self.topic.name, self.limits.size_max)?;
+            encoder.fetch(records, user, &self.topic.name, self.limits.size_max)?;
         }
         let for_decoding = if largest > self.ordinary_body_bytes { 2 * largest } else { 0 };
         let for_validation = self.validator.as_ref().map_or(0, |it| it.memory_for(largest));
         let bytes = for_decoding + for_validation.max(encoder.work_bytes);
-        let mut build = || Ok::<_, Infallible>(self.build(&records, parser, &mut encoder));
+        let mut build = || Ok::<_, Infallible>(self.build(records, parser, &mut encoder));
         let Ok(built) = if bytes == 0 { build() } else { broker.workers().run_blocking(bytes, |_| build()) };
         built.map(|(batches, outcomes)| (batches, outcomes, encoder.memory.held))
     }
@@ -113,9 +181,11 @@ impl Rules {
         records: &[&RawValue],
         parser: Parser,
         encoder: &mut Encoder<'_>,
-    ) -> Result<(Vec<Batch>, Vec<Outcome>), Error> {
+    ) -> Result<(Vec<Vec<Batch>>, Vec<Outcome>), Error> {
         let mut outcomes = Vec::new();
-        let mut by_partition = HashMap::<_, Vec<(BatchBuilder, Vec<_>)>>::new();
+        let mut rounds = Vec::new();
+        let mut round = Round::default();
+        let mut pending = PendingCopies::default();
         for (index, json) in records.iter().enumerate() {
             let mut input = parser(json).map_err(|it| in_record(index, it))?;
             // Confluent's spelling of a JSON key can be longer than the client's.
@@ -132,13 +202,23 @@ impl Rules {
                 Ok(()) => self.validate(index, &record)?,
                 refused => refused,
             };
-            let outcome = checked.and_then(|()| self.partition(&input)).and_then(|partition| {
-                let batches = by_partition.entry(partition).or_default();
-                let last =
-                    batches.pop_if(|(builder, _)| builder.would_be_size(&record) <= self.batch_bytes());
-                let (builder, indexes) = batches.push_mut(last.unwrap_or_default());
-                builder.push(&record).map_err(Error::invalid)?;
-                indexes.push(index);
+            let partition = checked.and_then(|()| self.partition(&input));
+            if let (Ok(partition), Some(key)) = (&partition, key) {
+                if pending.must_wait(key, value.is_some()) {
+                    rounds.push(mem::take(&mut round).finish()?);
+                }
+                if value.is_some() {
+                    self.note_value(*partition, key)?;
+                } else if input.partition.is_none() && self.copies_tombstones() {
+                    for copy in self.copies(key) {
+                        encoder.memory.try_add(BatchBuilder::new().would_be_size(&record) + COPY_BYTES)?;
+                        round.push(copy, index, &record, self.batch_bytes())?;
+                        pending.insert(key);
+                    }
+                }
+            }
+            let outcome = partition.and_then(|partition| {
+                round.push(partition, index, &record, self.batch_bytes())?;
                 Ok((partition, Offset(-1)))
             });
             if let Err(error) = &outcome {
@@ -147,13 +227,30 @@ impl Rules {
             }
             outcomes.push(outcome.map_err(Arc::new));
         }
-        let mut batches = Vec::new();
-        for (partition, builders) in by_partition {
-            for (builder, indexes) in builders {
-                batches.push(Batch { partition, bytes: builder.build().map_err(Error::invalid)?, indexes });
-            }
+        rounds.push(round.finish()?);
+        Ok((rounds, outcomes))
+    }
+
+    fn placement(&self) -> Placement {
+        Placement { hash: self.hash.unwrap_or_default(), partitions: self.topic.partitions.len() }
+    }
+
+    /// In a topic without compaction, a record without a value deletes nothing.
+    fn copies_tombstones(&self) -> bool {
+        self.topic.settings.compaction.is_some() && self.topic.partitions.len() > 1
+    }
+
+    fn copies(&self, key: &[u8]) -> Vec<usize> {
+        match &self.index {
+            Some(index) => index.keys.copies(key, self.placement()),
+            None => KeyIndex::new(self.placement(), 0).copies(key, self.placement()),
         }
-        Ok((batches, outcomes))
+    }
+
+    /// Lets the later tombstones of the request find a value.
+    fn note_value(&mut self, partition: usize, key: &[u8]) -> Result<(), Error> {
+        let Some(index) = &mut self.index else { return Ok(()) };
+        StrayKey::new(index.keys.placement(), partition, key).map_or(Ok(()), |it| index.add(it))
     }
 
     /// The size up to which records share a batch. Compression can make a batch a little larger.
@@ -198,7 +295,7 @@ impl Rules {
                 let error = Error::not_found(format!("the topic has no partition {index}"));
                 Err(self.reporter.record(RefusedFor::Topic, error))
             }
-            (None, Some(key)) => Ok(ottla_engine::partition_for(key, self.topic.partitions.len())),
+            (None, Some(key)) => Ok(self.placement().partition(key)),
             (None, None) if !self.reachable.is_empty() => {
                 self.keyless = (self.keyless + 1) % self.reachable.len();
                 Ok(self.reachable[self.keyless])

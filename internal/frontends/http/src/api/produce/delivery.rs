@@ -25,16 +25,28 @@ pub(super) fn is_reachable(broker: &Broker, owners: &Owners, topic: &Topic, part
     broker.ownership().leads(log) || owners.other_leader(Shard::of_log(log.id())).is_some()
 }
 
-/// Appends batches, and sets the outcomes of their records.
+/// Appends one round of batches after the other, and sets the outcomes of their records.
 pub(super) async fn deliver(
+    request: &Request,
+    topic: &Topic,
+    rounds: Vec<Vec<Batch>>,
+    outcomes: &mut [Outcome],
+) {
+    let deadline = Instant::now() + TAKEOVER_PATIENCE;
+    for batches in rounds {
+        deliver_round(request, topic, batches, outcomes, deadline).await;
+    }
+}
+
+async fn deliver_round(
     request: &Request,
     topic: &Topic,
     mut batches: Vec<Batch>,
     outcomes: &mut [Outcome],
+    deadline: Instant,
 ) {
     let appender = request.services.handle.appender();
     let broker = request.broker();
-    let deadline = Instant::now() + TAKEOVER_PATIENCE;
     loop {
         appender.ready(batches.iter().map(|it| it.bytes.len()).sum()).await;
         let owners = Owners::of(broker);

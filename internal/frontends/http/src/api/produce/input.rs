@@ -8,7 +8,7 @@ use base64::{
 };
 use serde::{
     Deserialize, Deserializer,
-    de::{self, SeqAccess, Visitor},
+    de::{self, IgnoredAny, SeqAccess, Visitor},
 };
 use serde_json::value::RawValue;
 
@@ -75,6 +75,33 @@ impl<'a> Unencoded<'a> {
         let Parts { key, value } = likely.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default();
         [key, value].map(|it| Self::parse(it.filter(|it| it.get().starts_with('{'))?).ok())
     }
+}
+
+/// `None` unless a record has a key and names no partition. Otherwise whether it has a value. It leaves errors to the [`Parser`].
+fn keyed_value(record: &RawValue) -> Option<bool> {
+    #[derive(Deserialize)]
+    struct Parts {
+        partition: Option<IgnoredAny>,
+        key: Option<IgnoredAny>,
+        value: Option<IgnoredAny>,
+    }
+    let Parts { partition, key, value } = serde_json::from_str(record.get()).ok()?;
+    (key.is_some() && partition.is_none()).then_some(value.is_some())
+}
+
+/// Whether a record has a key and names no partition.
+pub(super) fn has_unplaced_key(record: &RawValue) -> bool {
+    // Searching is quicker than parsing. An escape may hide a letter of the name.
+    let has = |text: &str| record.get().contains(text);
+    (has(r#""key""#) || has(r"\u006") || has(r"\u007") || record.get().starts_with('['))
+        && keyed_value(record).is_some()
+}
+
+/// Whether a record is a tombstone that names no partition.
+pub(super) fn is_unplaced_tombstone(record: &RawValue) -> bool {
+    // Searching is quicker than parsing. Confluent's format may leave the value out.
+    let json = record.get();
+    (json.contains("null") || !json.contains(r#""value":"#)) && keyed_value(record) == Some(false)
 }
 
 /// Names the record that an error is about.

@@ -6,7 +6,7 @@
 //! | `json_key` | the one spelling of a JSON key in Confluent's format |
 //! | `input` | a record of either format |
 //! | `encode` | encodes JSON with a schema |
-//! | `batches` | the partition of each record, the topic's rules, and the batches |
+//! | `batches` | the partitions of each record, the topic's rules, and the batches |
 //! | `memory` | counts the memory of a request |
 //! | `delivery` | appends the batches, also while leaders change |
 //! | `report` | reports refused records |
@@ -28,10 +28,11 @@ use ottla_engine::{
     records::schemas::RegistryUser,
     rules::{Operation, ResourceKind},
 };
+use ottla_search::Placement;
 
 pub(crate) use self::report::Reporter;
 use self::{
-    batches::{Prepared, Rules},
+    batches::{Attempt, Prepared, Rules},
     delivery::{deliver, is_reachable},
     input::Parser,
 };
@@ -94,7 +95,11 @@ async fn prepare(
     let all = 0..topic.partitions.len();
     let is_reachable = |partition: &usize| is_reachable(broker, &owners, topic, *partition);
     let reaches_all = broker.ownership().leads_all(topic) || all.clone().all(|it| is_reachable(&it));
-    let rules = Rules {
+    let keys = &request.services.topic_keys;
+    let mut rules = Box::new(Rules {
+        hash: keys.known_hash(topic),
+        index: None,
+        may_search: request.allows(Operation::Read, ResourceKind::Topic, &topic.name),
         topic: topic.clone(),
         keyless: broker.random().next_u64() as usize % topic.partitions.len(),
         reachable: if reaches_all { Vec::new() } else { all.filter(is_reachable).collect() },
@@ -105,6 +110,20 @@ async fn prepare(
         validator: broker.writer().validator(topic),
         registry_user,
         reporter: Reporter::of(request),
-    };
-    rules.prepare(request.body.clone(), parser).await?
+    });
+    loop {
+        rules = match rules.prepare(request.body.clone(), parser).await?? {
+            Attempt::Prepared(prepared) => return Ok(prepared),
+            Attempt::NeedsKeys { mut rules, has_tombstones } => {
+                let hash = keys.hash(broker, topic).await;
+                rules.hash = Some(hash);
+                if has_tombstones {
+                    let placement = Placement { hash, partitions: topic.partitions.len() };
+                    rules.index = keys.index(broker, topic, placement).await;
+                }
+                rules.may_search = false;
+                rules
+            }
+        };
+    }
 }

@@ -232,11 +232,6 @@ impl Searches {
                     sleep(FOLLOW_INTERVAL).await;
                 }
                 status @ (Status::Limit | Status::Complete) => {
-                    if let Some(others) = search.other_partitions(&current) {
-                        source.partitions.extend(&others);
-                        search.add_partitions(&*source.topic().await?, others)?;
-                        continue;
-                    }
                     progress["reason"] =
                         if matches!(status, Status::Limit) { "limit" } else { "complete" }.into();
                     search.conclude(&status, progress);

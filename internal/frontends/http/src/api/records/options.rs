@@ -18,8 +18,8 @@ const USUAL_LIMIT: usize = 50;
 pub(super) struct Options {
     pub(super) topic: TopicId,
     pub(super) partition: Option<usize>,
-    /// For the last value of a key: the partitions in which it can be.
-    pub(super) candidates: Option<Vec<usize>>,
+    /// Whether it looks for the last record of a key.
+    pub(super) is_lookup: bool,
     pub(super) start: Start,
     /// Whether `start` is from a cursor.
     pub(super) continues: bool,
@@ -60,8 +60,8 @@ pub(super) enum Format {
 /// Where a search starts.
 pub(super) enum Start {
     End,
-    /// Before the first record with this time or a later one. For the newest first, after the last one up to this time.
-    Time(TimestampMs),
+    /// At `earliest`. For the newest first, at the end, because any later record can have a time up to `latest`.
+    Time,
     /// Before these offsets, one for each selected partition. A missing one is 0.
     Offsets(Vec<i64>),
 }
@@ -127,11 +127,7 @@ impl Options {
         let mut options = Self {
             topic: topic.id,
             partition,
-            candidates: wanted
-                .key
-                .as_ref()
-                .filter(|_| partition.is_none())
-                .map(|key| key.partitions(partitions)),
+            is_lookup: purpose == Purpose::LastValue,
             start: Start::End,
             continues: query.text("cursor").is_some(),
             earliest: time(query, "since")?,
@@ -168,7 +164,7 @@ impl Options {
             }
             (_, Some(_), _) if partitions > 1 => return Err(Error::invalid("an offset needs a partition")),
             (_, Some(offset), _) => Start::Offsets(vec![including(offset)]),
-            (_, _, Some(time)) => Start::Time(time),
+            (_, _, Some(_)) => Start::Time,
             _ if options.newest_first || follows => Start::End,
             _ => Start::Offsets(Vec::new()),
         };
@@ -186,8 +182,7 @@ impl Options {
 
     /// The partitions to search.
     pub(super) fn partitions(&self, topic: &Topic) -> Result<Vec<usize>, Error> {
-        let selected = partitions::select(topic, self.partition)?;
-        Ok(self.candidates.clone().unwrap_or_else(|| selected.collect()))
+        Ok(partitions::select(topic, self.partition)?.collect())
     }
 
     /// The cursor for [`Start::Offsets`] and `latest`. Each offset is relative to the previous one, which keeps URLs short.

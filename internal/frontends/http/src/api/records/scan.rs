@@ -36,8 +36,18 @@ pub(super) struct Hit {
     pub(super) time: i64,
     /// About the length of its line.
     pub(super) len: usize,
+    standing: Standing,
     /// The records of its window that the search passes before it.
     before: Counts,
+}
+
+/// Decides between partitions whose times are equal.
+#[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
+pub(super) enum Standing {
+    NoMatch,
+    /// Only in a lookup. A tombstone reaches each partition with its key, so a value with the same timestamp was written after it.
+    Tombstone,
+    Match,
 }
 
 /// How many records there are, and how many of them the filter could not parse.
@@ -135,11 +145,11 @@ impl Scan {
     }
 
     /// The partition with the greatest priority is next. `None` at the end.
-    pub(super) fn priority(&self, newest_first: bool) -> Option<(i64, bool)> {
+    pub(super) fn priority(&self, newest_first: bool) -> Option<(i64, Standing)> {
         let time = self.hits.front().map(|it| it.time).or(self.time);
-        let has_hit = !self.hits.is_empty();
+        let standing = self.hits.front().map_or(Standing::NoMatch, |it| it.standing);
         let urgency = time.map_or(i64::MAX, |time| if newest_first { time } else { time.saturating_neg() });
-        (has_hit || !self.rest.is_empty()).then_some((urgency, has_hit))
+        (!self.hits.is_empty() || !self.rest.is_empty()).then_some((urgency, standing))
     }
 
     pub(super) fn next_window(&self, newest_first: bool) -> Range<i64> {
@@ -286,6 +296,11 @@ impl Window {
             offset: record.offset.0,
             time,
             len: line::expected_len(record, options.format),
+            standing: if options.is_lookup && record.value.is_none() {
+                Standing::Tombstone
+            } else {
+                Standing::Match
+            },
             before,
         });
         ControlFlow::Continue(())
