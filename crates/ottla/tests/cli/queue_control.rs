@@ -55,6 +55,28 @@ fn an_answer_covers_only_what_the_question_has_shown() {
 }
 
 #[test]
+fn the_commands_for_groups_turn_no_finished_job_or_foreign_record_into_a_job() {
+    let (_broker, shell) = start(&[]);
+    shell.check("ottla topic create other -p 2 >out; seq 3 | ottla produce other -p 1 -q", "");
+    shell.check(
+        "ottla group delete q -y",
+        "ottla: [..]POLICY_VIOLATION\n  [..]would run again. Use `ottla queue delete`[..]\n[exit 1]",
+    );
+    let reset = "ottla group reset-offsets q -t other --to beginning -y";
+    shell.check(
+        reset,
+        "ottla: the queue does not read topic other[..]\n  If you want that, add --share.\n[exit 2]",
+    );
+    shell.check(LIST, "q\tno workers\t0\t0\t0\t0");
+    shell.check(&format!("{reset} --share &>out; {LIST}"), "q\tno workers\t0\t3\t0\t0");
+
+    shell.check(
+        "ottla group reset-offsets manual -t other:0 --to end -y &>out; ottla group list -o json 2>log",
+        r#"[{"group":"manual",[..]"lag":0,"uncommitted":3},{"group":"q",[..]"#,
+    );
+}
+
+#[test]
 fn a_copy_returns_to_a_smaller_topic_and_its_mark_lives_as_long_as_the_queue() {
     let broker = TestBroker::start(&[]);
     let shell = prepare(broker.address(), "-p 2");
@@ -67,6 +89,7 @@ fn a_copy_returns_to_a_smaller_topic_and_its_mark_lives_as_long_as_the_queue() {
     );
     shell.check("ottla topic delete q -y >out; ottla queue create q -p 1 &>out", "");
     shell.check("ottla queue retry q; ottla consume q --from beginning -n 1", "Jobs sent again: 1.\na");
+    shell.check("ottla group list -o plain | grep resend | cut -f5", "-");
     for command in ["delete", "delete-offsets -t dlq.q", "reset-offsets --to 0"] {
         shell.check(
             &format!("ottla group {command} ottla-resend.q -y"),

@@ -253,7 +253,7 @@ fn a_waiting_worker_notices_new_partitions_resets_and_deletions() {
     assert_eq!(web.call("DELETE", "/api/v1/groups/q", &Value::Null).0, 409);
     assert_eq!(settle(web, "accept", &job), 200);
     waiting = Waiting::start(web);
-    assert_eq!(web.call("DELETE", "/api/v1/groups/q", &Value::Null).0, 200);
+    assert_eq!(web.call("POST", "/api/v1/groups/q/delete-queue", &json!({})).0, 200);
     assert_eq!(waiting.answer().0, 404);
 }
 

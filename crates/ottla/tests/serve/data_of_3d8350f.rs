@@ -146,10 +146,11 @@ pub fn read(broker: SocketAddr, arguments: &str) -> Vec<String> {
     run(&format!(r"consume {arguments} -b {broker} --timeout 60s --null null -f %o\t%T\t%k\t%s\n"))
 }
 
-/// The topic, partition, committed offset, end, lag and member for each partition of a group.
+/// The topic, partition, committed offset, end, lag and member for each partition in which a group has an offset.
 pub fn offsets(broker: SocketAddr, group: &str) -> Vec<String> {
     let lines = ask(broker, &format!("group describe {group}"));
-    lines.iter().filter_map(|line| Some(line.split_once(" offsets ")?.1.to_owned())).collect()
+    let rows = lines.iter().filter_map(|line| Some(line.split_once(" offsets ")?.1.to_owned()));
+    rows.filter(|row| row.split(' ').nth(2) != Some("-")).collect()
 }
 
 /// The descriptions of groups show their offsets without the gap of a restore.

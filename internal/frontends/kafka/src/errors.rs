@@ -200,6 +200,7 @@ pub(crate) fn group(error: &GroupError) -> ErrorCode {
         GroupError::Streams(streams::Refusal::InvalidTopology(_)) => ErrorCode::STREAMS_INVALID_TOPOLOGY,
         GroupError::Streams(streams::Refusal::OtherTopology) => ErrorCode::STREAMS_INVALID_TOPOLOGY_EPOCH,
         GroupError::NotFound | GroupError::OtherKind => ErrorCode::GROUP_ID_NOT_FOUND,
+        GroupError::WorkQueue => ErrorCode::POLICY_VIOLATION,
         GroupError::NoMemory => ErrorCode::GROUP_MAX_SIZE_REACHED,
         // Clients retry after a short wait, without looking for another coordinator.
         GroupError::Busy | GroupError::TopicReplaced | GroupError::UnknownWorkers => {

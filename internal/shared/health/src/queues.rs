@@ -16,6 +16,11 @@ pub fn marked_queue(group: &str) -> Option<&str> {
     Some(part.filter(|(_, number)| number.parse::<usize>().is_ok()).map_or(name, |(queue, _)| queue))
 }
 
+/// Whether the offsets of a group stand for a consumer. The marks of dead letters do not, so they count in no lag.
+pub fn has_lag(group: &str) -> bool {
+    !group.starts_with(RESEND_GROUP_PREFIX)
+}
+
 /// Why an operator cannot delete or reset a group with the marks of an existing queue.
 pub const MARKS_IN_USE: &str = "the group is internal: it notes which dead letters of a queue were retried or discarded, \
     so it cannot be changed while that queue exists";

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, ops::Range};
 
-use crate::gaps::Gaps;
+use crate::{gaps::Gaps, lag::records_behind};
 
 /// Returns the topics or partitions that the user has named. If there are none, it returns each topic in which the group has an offset.
 /// It returns whole topics, because consumers commit no offset in a partition from which they have read nothing.
@@ -15,6 +15,13 @@ pub fn scope<'a, Selection>(
         return named;
     }
     BTreeSet::from_iter(topics_with_offsets).into_iter().map(whole_topic).collect()
+}
+
+/// Why a queue cannot be reset in the `named` topics, if one of them is not among its `own`. Its workers would run the records of that
+/// topic as jobs. A share group that has no topic yet can begin with any.
+pub fn foreign_topic<'a>(own: &BTreeSet<&str>, named: impl IntoIterator<Item = &'a str>) -> Option<String> {
+    let topic = named.into_iter().find(|it| !own.is_empty() && !own.contains(it))?;
+    Some(format!("the queue does not read topic {topic}, so a reset would turn its records into jobs"))
 }
 
 /// A group in one partition, before the reset.
@@ -43,6 +50,8 @@ pub struct Change {
     pub is_clamped: bool,
     /// The most finished jobs that run again. A queue forgets all outcomes, even if its offset stays.
     pub again: Option<i64>,
+    /// The unread records that the group passes over. For a queue, the most unfinished jobs.
+    pub skipped: i64,
 }
 
 impl Standing {
@@ -57,7 +66,12 @@ impl Standing {
             let before_old = self.gaps.records(new..old);
             before_old.saturating_add(finished.max(0)).min(self.gaps.records(new..self.log.end))
         });
-        Some(Change { old: self.offset, new, is_clamped: new != wanted, again })
+        let skipped = self.offset.map_or(0, |old| {
+            let behind = |offset| records_behind(offset, self.log.clone(), &self.gaps);
+            let unfinished = behind(old).saturating_sub(self.finished.unwrap_or(0).max(0));
+            (behind(old) - behind(new)).min(unfinished).max(0)
+        });
+        Some(Change { old: self.offset, new, is_clamped: new != wanted, again, skipped })
     }
 }
 
@@ -75,8 +89,20 @@ mod tests {
     #[test]
     fn a_partition_without_an_offset_is_moved_but_not_shifted() {
         let standing = Standing { log: 5..9, gaps: Gaps::NONE, offset: None, finished: None };
-        let change = Change { old: None, new: 5, is_clamped: true, again: None };
+        let change = Change { old: None, new: 5, is_clamped: true, again: None, skipped: 0 };
         assert_eq!([standing.plan(Move::To(2)), standing.plan(Move::By(1))], [Some(change), None]);
+    }
+
+    #[test]
+    fn neither_finished_jobs_nor_deleted_records_count_as_skipped() {
+        let skipped = |offset, finished| {
+            let standing = Standing { log: 2..10, gaps: Gaps::NONE, offset: Some(offset), finished };
+            [2, 6, 10].map(|offset| standing.plan(Move::To(offset)).unwrap().skipped)
+        };
+        assert_eq!(
+            [skipped(5, Some(3)), skipped(5, None), skipped(0, None)],
+            [[0, 1, 2], [0, 1, 5], [0, 4, 8]]
+        );
     }
 
     #[test]

@@ -75,6 +75,9 @@ pub struct QueueDescription {
     pub is_complete: bool,
     /// Whether the broker has paused the retries.
     pub is_paused: bool,
+    /// Only while the retries are paused, and only for a user who may read the job's topic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<LastError>,
     pub is_paused_by_operator: bool,
     pub has_http_workers: bool,
     pub dead_letter_topic: Option<Arc<str>>,
@@ -82,6 +85,13 @@ pub struct QueueDescription {
     pub named_letter_topic: Option<Arc<str>>,
     /// The dead-letter topic that the broker has created for the group.
     pub default_letter_topic: Option<Arc<str>>,
+}
+
+/// The last error that a worker has reported for a job of a queue.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct LastError {
+    pub time: i64,
+    pub error: String,
 }
 
 #[derive(Deserialize, Serialize)]
@@ -175,6 +185,9 @@ pub struct Letter {
     /// Whether it has the key, the value and the headers of its job.
     pub has_copy: bool,
     pub preview: Option<String>,
+    /// The bytes of the preview, if they are not UTF-8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub preview_base64: Option<String>,
     /// The id of the job's topic, and the job's timestamp. They identify the job of a letter without a copy.
     #[serde(skip)]
     pub source_id: Option<TopicId>,

@@ -30,7 +30,10 @@ fn resets_show_in_the_lag_at_once() {
     ] {
         let changes = &web.call("POST", path, &reset).1["changes"];
         assert_eq!((column(changes, "/old"), column(changes, "/new")), (old, new));
-        assert_eq!(web.get(TOPICS)["items"][0]["groups"], json!([{"id": "a/b", "lag": lag}]));
+        let groups = &web.get(TOPICS)["items"][0]["groups"];
+        assert_eq!((column(groups, "/id"), column(groups, "/lag")), (json!(["a/b"]), json!([lag])));
+        // Partition 0 has no commit at first.
+        assert_eq!(groups[0]["uncommitted"], json!((lag == 3).then_some(5)));
     }
     assert_eq!(web.call("POST", path, &json!({"to": {"offsets": {"t": {"0": 1, "2": 1}}}})).0, 409);
     let outdated = json!({"to": "latest", "expect": {"t": {"0": {"old": 3}}}});

@@ -16,6 +16,7 @@ mod total;
 
 use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
+use ottla_health::queues::has_lag;
 use ottla_storage::{GroupKind, GroupListing, Log};
 
 pub use self::{
@@ -97,7 +98,10 @@ pub async fn measure(
     }
     let mut measured = Measured { groups: Vec::new(), is_incomplete, positions: 0 };
     for (overview, is_own) in overviews.into_values() {
-        let mut positions = positions(broker, &overview.id, overview.kind == GroupKind::Share).await?;
+        let mut positions = match has_lag(&overview.id) {
+            true => positions(broker, &overview.id, overview.kind == GroupKind::Share).await?,
+            false => Vec::new(),
+        };
         reading(groups, &overview, is_own, others).await?.complete(broker, &mut positions);
         let known = broker.topics();
         for position in positions.iter_mut().filter(|it| !it.is_led) {
@@ -134,7 +138,7 @@ async fn reading(
         }
     }
     let assigned = others.into_iter().flat_map(|it| it.assigned(&group.id)).cloned().collect();
-    Ok(Reading { assigned, has_subscribed: group.members > 0 || !group.protocol_type.is_empty() })
+    Ok(Reading { assigned })
 }
 
 /// The first stored groups that fit into `bytes_left`, and whether there are more. If so, it is not safe to list all groups at once.

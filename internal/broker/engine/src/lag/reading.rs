@@ -17,11 +17,10 @@ use crate::{
     groups::GroupDescription,
 };
 
-/// The topics that a group reads. Its members share all partitions of these.
+/// The topics that are assigned to the members of a group. The group also reads the topics of its commits: while it is stopped or
+/// rebalances, and if its consumers assign their partitions themselves.
 pub struct Reading {
     pub(super) assigned: BTreeSet<Arc<str>>,
-    /// Whether it has had members. If so, it also reads the topics of its commits, even while it is stopped or rebalances.
-    pub(super) has_subscribed: bool,
 }
 
 impl Reading {
@@ -33,13 +32,13 @@ impl Reading {
                 let assigned = members.filter_map(|it| (protocol.read_assignment)(&it.assignment)).flatten();
                 let assigned =
                     assigned.filter(|(_, partitions)| !partitions.is_empty()).map(|(name, _)| name);
-                Self { assigned: assigned.collect(), has_subscribed: !protocol_type.is_empty() }
+                Self { assigned: assigned.collect() }
             }
             GroupDescription::Consumer(consumer::GroupDescription { members, .. })
             | GroupDescription::Share(share::Description { members, .. })
             | GroupDescription::Streams(streams::Description { members, .. }) => {
                 let assigned = members.iter().flat_map(|it| &it.assignment).map(|it| it.name.clone());
-                Self { assigned: assigned.collect(), has_subscribed: true }
+                Self { assigned: assigned.collect() }
             }
         }
     }
@@ -52,7 +51,7 @@ impl Reading {
             let name = &committed[0].topic;
             if topics.named(name).is_some_and(|it| it.partitions.len() == committed.len()) {
                 open.remove(name);
-            } else if self.has_subscribed {
+            } else {
                 open.insert(name.clone());
             }
         }

@@ -8,7 +8,7 @@ use ottla_storage::{ReadError, StateStoreError};
 use thiserror::Error;
 use tokio::sync::Notify;
 
-use super::{kept::ExcerptMemory, pressure::Pressure};
+use super::{kept::ExcerptMemory, last_errors::LastErrors, pressure::Pressure};
 use crate::{Catalog, Env, WaitingRecords, records::RecordReader};
 
 #[derive(Clone, Debug, Error)]
@@ -36,6 +36,7 @@ pub(super) struct QueueContext {
     pub(super) reader: RecordReader,
     pub(super) memory: Budget,
     pub(super) excerpts: ExcerptMemory,
+    pub(super) last_errors: LastErrors,
     pub(super) waiting: Arc<WaitingRecords>,
     pub(super) has_dead_records: Notify,
     pub(super) has_pages_to_move: Notify,

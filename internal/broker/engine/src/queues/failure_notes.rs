@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use ottla_budget::Reservation;
 use ottla_coordinator::share::{Acknowledgement, Holder, Outcome, State, Window};
+use ottla_operator::LastError;
 use serde::{Deserialize, Serialize};
 
 use super::queue::Queue;
@@ -72,9 +73,14 @@ pub fn explain_failure(queue: &Queue, holder: Holder, offset: i64, note: Failure
         note.output.map(|it| it[it.ceil_char_boundary(it.len().saturating_sub(OUTPUT_BYTES))..].to_owned());
     let bytes = NOTE_BYTES + error.iter().chain(&output).map(String::len).sum::<usize>();
     let _ = queue.with(|it| {
-        if it.window.run_at(offset).is_held_by(holder)
-            && let Ok(memory) = queue.context.reserve(bytes)
-        {
+        if !it.window.run_at(offset).is_held_by(holder) {
+            return;
+        }
+        if let Some(error) = error.clone() {
+            let time = queue.context.env.clock.wall().0;
+            queue.context.last_errors.set(&queue.key, LastError { time, error });
+        }
+        if let Ok(memory) = queue.context.reserve(bytes) {
             it.notes.0.insert(offset, (FailureNote { error, output, ..note }, memory));
         }
     });

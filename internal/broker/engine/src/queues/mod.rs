@@ -13,6 +13,7 @@
 //! | `kept` | keeps the next records of a large batch between fetches; `excerpt` holds them |
 //! | `jobs` | acquires decoded records |
 //! | `failure_notes` | why attempts have failed, for dead letters |
+//! | `last_errors` | the last such error of each queue, for an outage |
 //! | `pages` | moves parts of large windows to the store and back |
 //! | `finished_jobs` | reads and sets the finished jobs for an undelete |
 //! | `start` | where a group begins |
@@ -41,6 +42,7 @@ mod finished_jobs;
 mod isolation;
 mod jobs;
 mod kept;
+mod last_errors;
 mod outcomes;
 mod pace;
 mod pages;
@@ -67,7 +69,7 @@ pub use self::{
     jobs::Job,
     outcomes::{named_outcomes, sum_outcomes},
     pace::{Allowance, Pace},
-    progress::Progress,
+    progress::{Progress, last_error},
     queue::Queue,
     table::Queues,
 };

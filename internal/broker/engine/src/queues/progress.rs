@@ -11,9 +11,10 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use ottla_coordinator::share::Counts;
 use ottla_health::lag::records_behind;
+use ottla_operator::LastError;
 use ottla_records::{LogId, Offset, TimestampMs, TopicId};
 use ottla_storage::{
-    OffsetKey, PeerService, QueueChange, Shard, ShareRow, StateStoreError,
+    OffsetKey, PeerService, QueueChange, Shard, ShareKey, ShareRow, StateStoreError,
     gaps::{Gaps, gaps_of},
 };
 use serde::{Deserialize, Serialize};
@@ -52,6 +53,8 @@ pub struct Progress {
     pub has_http_workers: bool,
     /// Whether the leader is known to pause the retries of the group.
     pub is_paused: bool,
+    /// While a leader pauses the retries, its first partition of each topic has the last error there.
+    last_error: Option<LastError>,
     /// The partition's part of the failures that suggest an outage.
     failures: i64,
 }
@@ -64,6 +67,15 @@ struct LeaderProgress {
     in_flight: i64,
     has_http_workers: bool,
     is_paused: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_error: Option<LastError>,
+}
+
+/// The last error of a queue that fails. An error may quote its job, so only the topics that the user `may_read` count.
+pub fn last_error(progress: &[Progress], may_read: &dyn Fn(&str) -> bool) -> Option<LastError> {
+    let is_failing = progress.iter().any(Progress::is_failing);
+    let errors = progress.iter().filter_map(|it| it.last_error.as_ref().filter(|_| may_read(&it.topic.name)));
+    errors.max_by_key(|it| it.time).filter(|_| is_failing).cloned()
 }
 
 impl Progress {
@@ -94,6 +106,12 @@ impl Queues {
         let led = all.iter().filter(|it| it.in_flight.is_some());
         let is_paused = settings.rules.pauses_at(led.map(|it| it.failures).fold(0, i64::saturating_add));
         all.iter_mut().for_each(|it| it.is_paused = is_paused && it.in_flight.is_some());
+        for of_topic in all.chunk_by_mut(|one, other| one.topic.id == other.topic.id) {
+            if let Some(it) = of_topic.iter_mut().find(|it| it.is_paused) {
+                let key = ShareKey { group: group.into(), partition: it.topic.offset_key(it.partition) };
+                it.last_error = self.context.last_errors.get(&key);
+            }
+        }
         Ok(all)
     }
 
@@ -118,6 +136,7 @@ impl Queues {
                 it.in_flight = Some(leader.in_flight);
                 it.has_http_workers = leader.has_http_workers;
                 it.is_paused = leader.is_paused;
+                it.last_error.clone_from(&leader.last_error);
             }
         }
         Ok(all)
@@ -128,7 +147,15 @@ impl Queues {
         let all = self.progress(&String::from_utf8_lossy(group)).await.unwrap_or_default();
         let led = |it: &Progress| {
             let Progress { lag, in_flight, has_http_workers, is_paused, .. } = *it;
-            Some(LeaderProgress { log: it.log().0, lag, in_flight: in_flight?, has_http_workers, is_paused })
+            let last_error = it.last_error.clone();
+            Some(LeaderProgress {
+                log: it.log().0,
+                lag,
+                in_flight: in_flight?,
+                has_http_workers,
+                is_paused,
+                last_error,
+            })
         };
         json!(Vec::from_iter(all.iter().filter_map(led))).to_string().into()
     }
@@ -176,6 +203,7 @@ impl Queues {
             in_backoff,
             has_http_workers: self.has_http_workers(&row.key.group),
             is_paused: false,
+            last_error: None,
             failures,
         })
     }

@@ -20,6 +20,7 @@ use super::{
     empty_offsets::EmptyOffsets,
     isolation::Members,
     kept::ExcerptMemory,
+    last_errors::LastErrors,
     pressure,
     queue::Queue,
 };
@@ -58,6 +59,7 @@ impl Queues {
             reader,
             excerpts: ExcerptMemory::new(memory.total()),
             memory,
+            last_errors: LastErrors::default(),
             waiting,
             has_dead_records: Notify::new(),
             has_pages_to_move: Notify::new(),

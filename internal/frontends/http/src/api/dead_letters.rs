@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, slice};
 use hyper::StatusCode;
 use ottla_engine::{
     Broker, WriteError,
-    admin::queues::{plan_letters, prepare_letters},
+    admin::queues::{check_exists, plan_letters, prepare_letters},
     queues::delivery::{LetterTopic, ResendError},
     rules::{Operation, ResourceKind},
 };
@@ -55,6 +55,10 @@ pub(crate) async fn list(mut request: Request) -> Answer {
     let group = &request.names[0];
     request.check(Operation::Describe, ResourceKind::Group, group)?;
     let letters = broker.delivery().letter_topic(group);
+    // A dead-letter topic can have the letters of a deleted queue.
+    if !request.is_part() && letters.as_ref().is_none_or(|it| it.topic.is_none()) {
+        check_exists(broker, group).await?;
+    }
     let name = letters.as_ref().map(|it| &it.name);
     let mut answer = json!({
         "topic": name, "waiting": null, "total": 0, "items": [], "more": false, "next": null, "other_partitions": 0,

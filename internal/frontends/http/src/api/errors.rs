@@ -51,6 +51,7 @@ statuses! {
     GroupError {
         GroupError::NotFound | GroupError::Classic(Refusal::GroupNotFound) => NOT_FOUND,
         GroupError::Classic(_) | GroupError::Consumer(_) | GroupError::Offset(_) | GroupError::Share(_) | GroupError::OtherKind => CONFLICT,
+        GroupError::WorkQueue => CONFLICT,
         GroupError::Unreadable(_) => INTERNAL_SERVER_ERROR,
         _ => SERVICE_UNAVAILABLE,
     }

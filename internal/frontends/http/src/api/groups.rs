@@ -1,5 +1,7 @@
 //! Lists, describes and deletes groups.
 
+use std::{collections::HashMap, sync::Arc};
+
 use ottla_engine::{
     admin::queues::{check_has_no_marks, delete_group},
     coordinator::{
@@ -12,6 +14,7 @@ use ottla_engine::{
     queues::{delivery::RESEND_GROUP_PREFIX, named_outcomes, sum_outcomes},
     rules::{Operation, ResourceKind},
 };
+use ottla_health::queues::has_lag;
 use ottla_monitor::{LagSnapshot, PEER_TIMEOUT};
 use ottla_storage::GroupKind;
 use serde_json::{Value, json};
@@ -20,7 +23,7 @@ use tokio::time::Instant;
 use super::{
     Visible, complete, done,
     positions::{add_ends, ages_ms},
-    queues::queue_state,
+    queues::add_state,
     ranked, with_lag,
 };
 use crate::{
@@ -29,15 +32,38 @@ use crate::{
     request::{CLUSTER, Query, Request},
 };
 
+/// Whether each queue that the user sees has members or HTTP workers. `None` means unknown.
+type Workers = HashMap<Arc<str>, Option<bool>>;
+
 pub(crate) async fn list(request: Request) -> Answer {
     let survey = request.services.monitor.survey().await;
-    let listing = list_groups(&survey.lag, &|kind, name| request.sees(kind, name), &request.query)?;
-    Ok(Reply::partial(&survey.missing(), listing))
+    let missing = survey.missing();
+    let shared = survey.lag.groups.iter().map(|it| &it.overview).filter(|it| {
+        it.kind == GroupKind::Share
+            && request.query.finds(&it.id)
+            && request.sees(ResourceKind::Group, &it.id)
+    });
+    let queues =
+        Vec::from_iter(shared.map(|it| (it.id.clone(), (it.state != UNKNOWN_STATE).then_some(it.members))));
+    let answers = request.services.monitor.has_workers(&queues, &missing).await;
+    let workers = Workers::from_iter(queues.into_iter().map(|(id, _)| id).zip(answers));
+    let mut listing =
+        list_groups(&survey.lag, &workers, &|kind, name| request.sees(kind, name), &request.query)?;
+    let deadline = Instant::now() + PEER_TIMEOUT;
+    for item in listing["items"].as_array_mut().into_iter().flatten() {
+        if let Some((id, has_workers)) = item["id"].as_str().and_then(|id| workers.get_key_value(id)) {
+            add_state(&request, item, id, *has_workers, &missing, deadline).await;
+        }
+    }
+    Ok(Reply::partial(&missing, listing))
 }
 
 pub(crate) async fn get(request: Request) -> Answer {
     let (group, mut positions) = find(&request).await?;
     let group = group.ok_or(GroupError::NotFound)?;
+    if !has_lag(&request.names[0]) {
+        positions.clear();
+    }
     let protocol = request.services.groups.embedded_protocol();
     Reading::of(&group, protocol).complete(request.broker(), &mut positions);
     let mut missing = add_ends(request.broker(), &request.names[0], &mut positions).await?;
@@ -49,9 +75,7 @@ pub(crate) async fn get(request: Request) -> Answer {
         item["paused"] = broker.live_settings().queue_settings(id).is_paused.into();
         let queues = [(id.into(), Some(queue.members.len()))];
         let has_workers = request.services.monitor.has_workers(&queues, &missing).await[0];
-        item["has_workers"] = has_workers.into();
-        item["queue_state"] =
-            queue_state(broker, id, has_workers, &missing, Instant::now() + PEER_TIMEOUT).await.into();
+        add_state(&request, &mut item, id, has_workers, &missing, Instant::now() + PEER_TIMEOUT).await;
         positions.retain(|it| it.is_committed() && request.sees(ResourceKind::Topic, &it.topic));
         let ages = ages_ms(request.broker(), &Vec::from_iter(&positions), Some(0), &mut missing).await?;
         item["in_flight"] = positions.iter().map(|it| it.backlog?.in_flight).sum::<Option<i64>>().into();
@@ -98,7 +122,12 @@ pub(super) fn check_coordinates(request: &Request, id: &str) -> Result<(), Error
     if broker.ownership().coordinates(id) { Ok(()) } else { Err(Owners::of(broker).not_coordinator(id)) }
 }
 
-fn list_groups(snapshot: &LagSnapshot, sees: Visible<'_>, query: &Query) -> Result<Value, Error> {
+fn list_groups(
+    snapshot: &LagSnapshot,
+    workers: &Workers,
+    sees: Visible<'_>,
+    query: &Query,
+) -> Result<Value, Error> {
     if let Some(error) = &snapshot.error {
         return Err(error.clone().into());
     }
@@ -111,6 +140,13 @@ fn list_groups(snapshot: &LagSnapshot, sees: Visible<'_>, query: &Query) -> Resu
         false => Counts { members: 0, topics: 0, total: Total::GAP },
     };
     let has_members = query.value::<bool>("has_members")?;
+    let (running, behind) = (query.value::<bool>("running")?, query.value::<bool>("behind")?);
+    let is_running =
+        |GroupLag { overview: it, .. }: &GroupLag| it.members > 0 || workers.get(&it.id) == Some(&Some(true));
+    let is_behind = |group: &GroupLag| {
+        let total = counts(group).total;
+        total.known > 0 || total.is_incomplete()
+    };
     let found = snapshot
         .groups
         .iter()
@@ -119,6 +155,8 @@ fn list_groups(snapshot: &LagSnapshot, sees: Visible<'_>, query: &Query) -> Resu
         .filter(|(_, it)| {
             has_members.is_none_or(|wanted| is_visible(it) && wanted == (it.overview.members > 0))
         })
+        .filter(|(_, it)| running.is_none_or(|wanted| is_visible(it) && wanted == is_running(it)))
+        .filter(|(_, it)| behind.is_none_or(|wanted| is_visible(it) && wanted == is_behind(it)))
         .filter(|(_, group)| {
             let reads = |name: &str| group.topics.iter().any(|it| *it.name == *name);
             query
@@ -128,7 +166,10 @@ fn list_groups(snapshot: &LagSnapshot, sees: Visible<'_>, query: &Query) -> Resu
     let ranks = found.map(|(at, group)| match sort {
         "state" => (0, group.overview.state, at),
         "members" => (counts(group).members as i64, "", at),
-        "lag" => (counts(group).total.lag().unwrap_or(-1), "", at),
+        "lag" => {
+            let total = counts(group).total;
+            (total.lag().map_or(-1, |lag| lag.saturating_add(total.uncommitted)), "", at)
+        }
         _ => (0, "", at),
     });
     ranked(query, ranks.collect(), &|at| {

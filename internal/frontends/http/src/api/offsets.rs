@@ -1,6 +1,10 @@
 //! The committed offsets of a group, or the start offsets of a share group: their lag, and their reset.
 
-use std::{collections::HashMap, pin::Pin, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    pin::Pin,
+    sync::Arc,
+};
 
 use hyper::StatusCode;
 use ottla_engine::{
@@ -11,7 +15,7 @@ use ottla_engine::{
     lag::{Position, Reading},
     rules::{Operation, ResourceKind},
 };
-use ottla_health::reset::{Change, Move, Standing, scope};
+use ottla_health::reset::{Change, Move, Standing, foreign_topic, scope};
 use ottla_monitor::Missing;
 use ottla_records::{LeaderEpoch, Offset, PartitionIndex};
 use ottla_storage::{OffsetKey, OffsetRow, Shard, gaps::gaps_of};
@@ -66,10 +70,16 @@ pub(crate) async fn reset(request: Request) -> Answer {
         let operation = if reset.dry_run { Operation::Describe } else { Operation::Read };
         request.check(operation, ResourceKind::Group, id)?;
         let (group, mut positions) = groups::find(&request).await?;
-        positions.retain(|it| request.sees(ResourceKind::Topic, &it.topic));
         reset.check(id, group.as_ref())?;
         check_has_no_marks(request.broker(), &services.groups, id).await?;
         let find: FindTopic<'_> = &|name| topics::find(&request, operation, name);
+        if let (Some(GroupDescription::Share(_)), Some(name)) = (&group, &reset.topic) {
+            let own = BTreeSet::from_iter(positions.iter().map(|it| &*it.topic));
+            if let Some(why) = foreign_topic(&own, [&*find(name)?.name]) {
+                return Err(Error::new(StatusCode::CONFLICT, why));
+            }
+        }
+        positions.retain(|it| request.sees(ResourceKind::Topic, &it.topic));
         let (rows, reply) = reset.plan(request.broker(), &positions, find).await?;
         let held = try_reserve(request.broker().memory(), reply.len().saturating_sub(UNCOUNTED_BYTES))?;
         if !reset.dry_run {
@@ -240,6 +250,9 @@ impl Reset {
                     json!({ "topic": name, "partition": partition, "old": change.old, "new": change.new });
                 if let Some(again) = change.again {
                     shown["again"] = again.into();
+                }
+                if change.old.is_some_and(|old| change.new > old) {
+                    shown["skipped"] = change.skipped.into();
                 }
                 changes.push(shown.to_string());
                 rows.push(OffsetRow {

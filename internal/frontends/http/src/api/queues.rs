@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 
 use hyper::StatusCode;
 use ottla_engine::{
-    Broker,
     admin::queues::{self, QueueAdminError},
     groups::GroupDescription,
     lag::{GroupLag, Total, UNKNOWN_STATE},
-    queues::{Progress, delivery::count_open_letters},
+    queues::{Progress, delivery::count_open_letters, last_error},
     rules::{Operation, ResourceKind},
     settings::{DELIVERY_PAUSED, SettingChange, SettingChanges},
 };
@@ -102,8 +101,7 @@ pub(crate) async fn list(request: Request) -> Answer {
         let answers = request.services.monitor.has_workers(&queues, &missing).await;
         let deadline = Instant::now() + PEER_TIMEOUT;
         for ((item, (id, _)), answer) in page.iter_mut().zip(&queues).zip(answers) {
-            item["has_workers"] = answer.into();
-            item["queue_state"] = queue_state(broker, id, answer, &missing, deadline).await.into();
+            add_state(&request, item, id, answer, &missing, deadline).await;
         }
     }
     Ok(Reply::partial(&missing, listing))
@@ -229,21 +227,27 @@ impl From<QueueAdminError> for Error {
     }
 }
 
-/// The state of a queue, as `ottla queue list` shows it. `None` means unknown.
+/// Adds to the `item` of a queue whether it has workers, its state as `ottla queue list` shows it, and the error of one that fails.
 ///
 /// It asks the other leaders only if no broker is in `missing`.
-pub(super) async fn queue_state(
-    broker: &Broker,
+pub(super) async fn add_state(
+    request: &Request,
+    item: &mut Value,
     id: &str,
     has_workers: Option<bool>,
     missing: &Missing,
     deadline: Instant,
-) -> Option<&'static str> {
+) {
+    let broker = request.broker();
     let progress = match missing.is_empty() {
         true => timeout_at(deadline, broker.queues().progress_from_leaders(id)).await,
         false => timeout_at(deadline, broker.queues().progress(id)).await,
     };
-    let progress = progress.ok()?.ok()?;
+    item["has_workers"] = has_workers.into();
+    let Ok(Ok(progress)) = progress else {
+        item["queue_state"] = Value::Null;
+        return;
+    };
     let is_failing = progress.iter().any(Progress::is_failing);
     // Only the leader of a partition knows its jobs in flight.
     let is_complete = progress.iter().all(|it| it.in_flight.is_some());
@@ -253,5 +257,9 @@ pub(super) async fn queue_state(
         is_failing: (is_failing || is_complete).then_some(is_failing),
         has_workers,
     };
-    observation.state()
+    item["queue_state"] = observation.state().into();
+    if let Some(error) = last_error(&progress, &|it| request.allows(Operation::Read, ResourceKind::Topic, it))
+    {
+        item["last_error"] = json!(error);
+    }
 }

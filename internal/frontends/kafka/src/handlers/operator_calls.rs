@@ -14,6 +14,7 @@ use ottla_engine::{
     queues::{
         Progress,
         delivery::{ResendError, count_open_letters, schedule_change},
+        last_error,
     },
     rules::{Operation, ResourceKind},
 };
@@ -193,6 +194,11 @@ async fn describe(context: &Context, group: &str) -> Result<Value, CallError> {
         partitions,
         is_complete,
         is_paused: progress.iter().any(Progress::is_failing),
+        last_error: last_error(&progress, &|it| context.allows_silently(
+            Operation::Read,
+            ResourceKind::Topic,
+            it
+        )),
         has_http_workers,
         is_paused_by_operator: settings.is_paused,
         dead_letter_topic: delivery.letter_topic(group).map(|it| it.name),

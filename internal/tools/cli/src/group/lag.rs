@@ -9,7 +9,7 @@ use ottla_client::{
     Admin, Error,
     admin::{GroupDescription, GroupListing, GroupOffsets, ShareOffset},
 };
-use ottla_health::{gaps::Gaps, lag::records_behind};
+use ottla_health::{gaps::Gaps, lag::records_behind, queues::has_lag};
 
 use super::portions;
 use crate::{failure::Result, lookup::Partition, position};
@@ -35,13 +35,6 @@ pub struct Summary {
     pub state: String,
     pub members: usize,
     pub progress: GroupProgress,
-}
-
-/// The partitions that a group reads, with or without a commit.
-struct Reading {
-    assigned: Vec<Partition>,
-    /// Whether it has had members, which share all partitions of their topics. Only members give a group a protocol type.
-    has_subscribed: bool,
 }
 
 impl Progress {
@@ -107,8 +100,7 @@ pub async fn of_described(
 ) -> Result<Vec<Result<GroupProgress, Error>>> {
     let all =
         offsets(admin, &Vec::from_iter(groups.iter().map(|(id, it)| (&**id, it.is_share_group())))).await?;
-    complete(admin, all, groups.iter().map(|(_, it)| Reading::of(&it.protocol_type, Some(it))).collect())
-        .await
+    complete(admin, all, groups.iter().map(|(_, it)| assigned(Some(it))).collect()).await
 }
 
 /// The same for listed groups. Most groups of a long list are empty, and need no description.
@@ -118,10 +110,12 @@ pub async fn of_listed(admin: &Admin, listed: &[GroupListing]) -> Result<Vec<Res
     let ids = Vec::from_iter(listed.iter().map(|it| (&*it.id, it.group_type.as_deref() == Some("share"))));
     let (described, all) = tokio::join!(describe(admin, running), offsets(admin, &ids));
     let mut described = BTreeMap::from_iter(described?);
-    let readings = listed
-        .iter()
-        .map(|it| Reading::of(&it.protocol_type, described.get(&it.id).into_iter().flatten().next()));
-    let all = complete(admin, all?, readings.collect()).await?;
+    let mut all = all?;
+    for (_, progress) in listed.iter().zip(&mut all).filter(|(it, _)| !has_lag(&it.id)) {
+        progress.iter_mut().for_each(BTreeMap::clear);
+    }
+    let assignments = listed.iter().map(|it| assigned(described.get(&it.id).into_iter().flatten().next()));
+    let all = complete(admin, all, assignments.collect()).await?;
     let summaries = listed.iter().zip(all).map(|(listing, progress)| {
         let (group_type, state, members) = match described.remove(&listing.id).transpose()? {
             Some(it) => (it.group_type, it.state, it.members.len()),
@@ -132,30 +126,26 @@ pub async fn of_listed(admin: &Admin, listed: &[GroupListing]) -> Result<Vec<Res
     Ok(summaries.collect())
 }
 
-impl Reading {
-    fn of(protocol_type: &str, group: Option<&GroupDescription>) -> Self {
-        let assigned =
-            group.iter().flat_map(|it| &it.members).flat_map(|it| &it.assignment).cloned().collect();
-        Self { assigned, has_subscribed: !protocol_type.is_empty() }
-    }
+fn assigned(group: Option<&GroupDescription>) -> Vec<Partition> {
+    group.iter().flat_map(|it| &it.members).flat_map(|it| &it.assignment).cloned().collect()
 }
 
-/// Adds the partitions without a commit, and all bounds.
+/// Adds all bounds, and the partitions without a commit: the assigned ones, and all others of the topics with a commit.
 async fn complete(
     admin: &Admin,
     mut all: Vec<Result<GroupProgress, Error>>,
-    readings: Vec<Reading>,
+    assignments: Vec<Vec<Partition>>,
 ) -> Result<Vec<Result<GroupProgress, Error>>> {
     let mut names = BTreeSet::from_iter(all.iter().flatten().flat_map(BTreeMap::keys).map(|it| &it.0));
-    names.extend(readings.iter().flat_map(|it| &it.assigned).map(|it| &it.0));
+    names.extend(assignments.iter().flatten().map(|it| &it.0));
     let topics =
         Vec::from_iter(admin.describe_topics(names).await?.into_iter().filter_map(|(_, it)| it.ok()));
     let counts: HashMap<_, _> = topics.iter().map(|it| (&*it.name, it.partitions.len() as i32)).collect();
-    for (progress, Reading { mut assigned, has_subscribed }) in all.iter_mut().zip(readings) {
+    for (progress, mut assigned) in all.iter_mut().zip(assignments) {
         let Ok(progress) = progress else { continue };
         // A member of a streams group also lists partitions that its smaller topics lack.
         assigned.retain(|(topic, number)| counts.get(&**topic).is_none_or(|count| number < count));
-        for topic in BTreeSet::from_iter(progress.keys().filter(|_| has_subscribed).map(|it| &it.0)) {
+        for topic in BTreeSet::from_iter(progress.keys().map(|it| &it.0)) {
             let numbers = counts.get(&**topic).into_iter().flat_map(|count| 0..*count);
             assigned.extend(numbers.map(|number| (topic.clone(), number)));
         }

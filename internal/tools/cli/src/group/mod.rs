@@ -126,6 +126,9 @@ async fn delete(admin: &Admin, ids: &[String], consent: Consent, context: &Conte
     for (id, result) in portions::ask(ids, |ids| admin.delete_groups(ids)).await? {
         match result {
             Ok(()) => table.push(row![id]),
+            Err(error) if error.code_name() == Some("POLICY_VIOLATION") => context.fail(Failure::from(error).hint(
+                "The finished jobs of a work queue would run again. Use `ottla queue delete`, or reset or delete its offsets.",
+            )),
             Err(error) => context.fail(group_failure(admin, &id, error).await),
         }
     }

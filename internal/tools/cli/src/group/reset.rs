@@ -1,12 +1,12 @@
 //! `ottla group reset-offsets`: plans new offsets, shows them, and commits exactly those.
 
-use std::{ops::Range, path::PathBuf};
+use std::{collections::BTreeSet, ops::Range, path::PathBuf};
 
 use ottla_client::{Admin, admin::GroupOffsets};
 use ottla_health::{
     gaps::Gaps,
     lag::records_behind,
-    reset::{Change, Move, Standing, scope},
+    reset::{Change, Move, Standing, foreign_topic, scope},
 };
 
 use super::{
@@ -33,7 +33,7 @@ pub struct Flags {
     topic: Vec<Selection>,
     #[command(flatten)]
     target: Target,
-    /// If the group does not exist yet, create a share group
+    /// Create a share group if the group does not exist yet, or let a share group begin another topic
     #[arg(long)]
     share: bool,
     /// Only show the result
@@ -123,9 +123,16 @@ async fn plan(admin: &Admin, flags: &Flags, is_share: bool) -> Result<Vec<Planne
     let id = &flags.group;
     // The ends are read last, so a job that arrives meanwhile can only raise the number of finished jobs.
     let progress = lag::offsets(admin, &[(id, is_share)]).await?.remove(0)?;
-    let committed =
+    let committed: GroupOffsets =
         progress.iter().filter_map(|(partition, it)| Some((partition.clone(), it.committed?))).collect();
     let (partitions, moves): (Vec<_>, Vec<_>) = wanted(admin, flags, &committed).await?.into_iter().unzip();
+    let own = BTreeSet::from_iter(committed.keys().map(|it| &*it.0));
+    if is_share
+        && !flags.share
+        && let Some(why) = foreign_topic(&own, partitions.iter().map(|it| &*it.0))
+    {
+        return Err(Failure::usage(why).hint("If you want that, add --share."));
+    }
     let logs = logs(admin, &partitions).await?;
     let mut plan = Vec::new();
     for ((partition, wanted), log) in partitions.into_iter().zip(moves).zip(logs) {
@@ -160,6 +167,10 @@ fn show(plan: &[Planned], context: &Context) -> Result {
     }
     if let again @ 1.. = plan.iter().filter_map(|it| it.change.again).fold(0, i64::saturating_add) {
         terminal::note(&format!("Finished jobs that run again: up to {again}."));
+        terminal::note(
+            "That includes the jobs of dead letters, even of discarded ones. Open letters stay open, so a retry would run \
+             their jobs once more.",
+        );
     }
     Ok(())
 }

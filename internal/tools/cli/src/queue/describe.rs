@@ -1,7 +1,7 @@
 //! `ottla queue describe`. A total is unknown if the count of any partition is.
 
 use ottla_client::Admin;
-use ottla_operator::{QueueDescription, QueuePartition};
+use ottla_operator::{LastError, QueueDescription, QueuePartition};
 
 use crate::{
     context::Context,
@@ -66,6 +66,9 @@ pub async fn run(mut queues: Vec<String>, context: &Context) -> Result {
             terminal::note(&format!(
                 "Queue {queue} has paused its retries, because all recent jobs have failed. It resumes when a few jobs succeed."
             ));
+            if let Some(LastError { error, .. }) = &description.last_error {
+                terminal::note(&format!("The last error: {error}"));
+            }
             terminal::note(
                 "Read the workers' logs. If the jobs can never succeed, let the workers reject them, \
                  or set share.retry.backoff.ms=0 for the group until they are given up.",

@@ -56,8 +56,9 @@ pub async fn run(Flags { queue, count }: Flags, context: &Context) -> Result {
         let job = format!("{}:{}:{}", it.source.topic, it.source.partition, it.source.offset);
         let time = time_cell(it.time, context.format);
         let reason = it.error.as_ref().or(it.reason.as_ref());
-        let mut cells =
-            row![name(it), time, job, it.deliveries, reason, it.preview.as_ref(), it.output.as_ref()];
+        let binary = it.preview_base64.as_ref().map(|bytes| format!("base64:{bytes}"));
+        let preview = binary.as_ref().or(it.preview.as_ref());
+        let mut cells = row![name(it), time, job, it.deliveries, reason, preview, it.output.as_ref()];
         cells.truncate(columns.len());
         cells
     });

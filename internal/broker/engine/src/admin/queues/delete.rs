@@ -124,7 +124,9 @@ pub async fn delete(
     Ok(parts)
 }
 
-/// Deletes only a group, of any kind, and the letters that wait for its default dead-letter topic.
+/// Deletes only a group, and the letters that wait for its default dead-letter topic.
+///
+/// It refuses a work queue that has a topic. The settings and the jobs would stay, so the next worker would run all jobs again.
 pub async fn delete_group(
     broker: &Broker,
     groups: &Groups,
@@ -132,6 +134,11 @@ pub async fn delete_group(
     group: &str,
 ) -> Result<(), GroupError> {
     check_no_job_is_held(broker, group).await?;
+    if broker.live_settings().queue_settings(group).is_work_queue
+        && !broker.queues().progress(group).await?.is_empty()
+    {
+        return Err(GroupError::WorkQueue);
+    }
     let outcome = groups::delete_group(groups, requester, group).await;
     // A second request completes an interrupted one.
     if matches!(outcome, Ok(()) | Err(GroupError::NotFound))

@@ -47,6 +47,14 @@ pub enum QueueAdminError {
     Unavailable(String),
 }
 
+/// Fails unless a share group has this name. Any broker can tell.
+pub async fn check_exists(broker: &Broker, queue: &str) -> Result<(), QueueAdminError> {
+    let stored = broker.storage().groups().load_group(queue).await.map_err(unavailable)?;
+    let exists = stored.is_some_and(|it| it.row.kind == GroupKind::Share)
+        || !broker.queues().progress(queue).await.map_err(unavailable)?.is_empty();
+    if exists { Ok(()) } else { Err(QueueAdminError::NotFound) }
+}
+
 /// Refuses a reset or a deletion while an HTTP worker holds a job. Such a worker is no member, so the group itself cannot refuse.
 pub async fn check_no_job_is_held(broker: &Broker, group: &str) -> Result<(), GroupError> {
     if is_job_held(broker, group).await? { Err(Refusal::NonEmptyGroup.into()) } else { Ok(()) }

@@ -10,7 +10,7 @@ use ottla_health::{
     shortened,
 };
 use ottla_records::ProducerId;
-use ottla_storage::conditions::Conditions;
+use ottla_storage::{GroupStore, StateStoreError, conditions::Conditions};
 
 const WARNINGS: [&Cause; 3] = [&GROUP_STUCK, &GROUP_FALLS_BEHIND, &RECORDS_AT_RISK];
 const NOTES: [&Cause; 2] = [&GROUP_STOPPED, &LAG_EXPLAINED];
@@ -82,6 +82,27 @@ impl Cases {
     /// Explains the lag of a group that has only the offsets that the broker has given it.
     pub(super) fn add_without_commits(&mut self, group: &str, topic: &str) {
         self.push(&LAG_EXPLAINED, LagExplanation::NeverCommits.case(group, topic), group, topic);
+    }
+
+    /// Adds to the case of each stuck group an open transaction that holds its offsets. The case stays a warning, because a consumer
+    /// that keeps failing within its transactions has such offsets too.
+    pub(super) async fn name_transactions(&mut self, store: &dyn GroupStore) -> Result<(), StateStoreError> {
+        let Some(cases) = self.by_code.get_mut(GROUP_STUCK.code) else { return Ok(()) };
+        let pending = BTreeMap::from_iter(store.pending_groups().await?);
+        for case in cases {
+            let id = case.names.iter().find_map(|name| match name {
+                Named::Group(group) => pending.get(group),
+                _ => None,
+            });
+            let Some(id) = id else { continue };
+            let detail = format!(
+                "{}; the open transaction of producer {id:?} holds its offsets, and its consumers cannot start until that ends",
+                case.detail
+            );
+            case.detail = shortened(&detail).into();
+            case.names.push(Named::TransactionalId(id.clone()));
+        }
+        Ok(())
     }
 
     fn push(&mut self, cause: &Cause, case: Case, group: &str, topic: &str) {

@@ -2,6 +2,7 @@
 
 use std::str::FromStr;
 
+use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use ottla_coordinator::share::Cause;
 use ottla_operator::{Letter, LetterSource};
@@ -44,6 +45,11 @@ pub(super) fn read(record: &Record<'_>, partition: usize, group: &str) -> Option
         reason: header(record, "message").map(shown),
         has_copy: has_copy(record),
         preview: record.value.map(shown),
+        preview_base64: record
+            .value
+            .map(|it| cut(it, SHOWN_BYTES))
+            .filter(|it| str::from_utf8(it).is_err())
+            .map(|it| STANDARD.encode(it)),
         error: header(record, "error").map(shown),
         output: header(record, "output").map(|it| beginning(it, SHOWN_OUTPUT_BYTES)),
         source_id: number(record, "topic.id"),
@@ -155,5 +161,16 @@ fn shown(bytes: &[u8]) -> String {
 }
 
 fn beginning(bytes: &[u8], len_max: usize) -> String {
-    String::from_utf8_lossy(&bytes[..bytes.len().min(len_max)]).into()
+    String::from_utf8_lossy(cut(bytes, len_max)).into()
+}
+
+/// The first bytes. A text is not cut within a character.
+fn cut(bytes: &[u8], len_max: usize) -> &[u8] {
+    let first = &bytes[..bytes.len().min(len_max)];
+    match str::from_utf8(first) {
+        Err(error) if first.len() < bytes.len() && error.error_len().is_none() => {
+            &first[..error.valid_up_to()]
+        }
+        _ => first,
+    }
 }

@@ -6,6 +6,7 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 
 use ottla_budget::Reservation;
 use ottla_engine::lag::{GroupLag, Position, positions};
+use ottla_health::queues::has_lag;
 use ottla_storage::GroupKind;
 use tokio::time::timeout;
 
@@ -86,7 +87,7 @@ impl Commit {
 }
 
 fn consumer_groups(snapshot: &LagSnapshot) -> impl Iterator<Item = &GroupLag> {
-    snapshot.groups.iter().filter(|it| it.overview.kind != GroupKind::Share)
+    snapshot.groups.iter().filter(|it| it.overview.kind != GroupKind::Share && has_lag(&it.overview.id))
 }
 
 fn shown(snapshot: &LagSnapshot) -> impl Iterator<Item = &GroupLag> {
