@@ -13,7 +13,9 @@ import { setUpWith } from "./support/user.js";
 
 const folder = await mkdtemp(join(tmpdir(), "ottla-console-"));
 const data = join(folder, "data");
-const start = () => broker.serve(["--data", data, "--listen", "127.0.0.1:0"], ["durability=os", ...SECURED]);
+/** @param {string[]} settings */
+const start = (...settings) =>
+  broker.serve(["--data", data, "--listen", "127.0.0.1:0"], ["durability=os", ...SECURED, ...settings]);
 const { broker, scenario } = setUpWith(/** @returns {Promise<void>} */ () => start());
 after(() => rm(folder, { recursive: true, force: true }));
 
@@ -96,6 +98,7 @@ scenario("the finding for a hanging transaction leads to its abort", async (user
   await user.clicks("Show blocked partitions");
   await user.sees("stuck Hanging 0 1 1");
   await user.clicks("Abort in stuck, partition 0", "Abort");
+  await user.sees("The broker has aborted the hanging transaction in stuck, partition 0.");
   await user.sees("No partition is blocked");
   await user.clicks("Overview");
   await user.sees("All is well.");
@@ -118,6 +121,7 @@ scenario("a transaction that holds only offsets and its group link to each other
   await user.sees("Epoch");
   await user.sees("Transactional id mailer copier");
   await user.clicks("Abort transaction", "Abort");
+  await user.sees("The broker has aborted the transaction of copier.");
   await user.sees("Blocked groups", false);
 });
 
@@ -136,4 +140,14 @@ scenario("a finding leads to its transaction, which links to the groups that it 
   await user.inspects("blocked-group");
   await user.clicks("shop/1");
   await user.sees("orders 0 billing");
+});
+
+scenario("the finding for a stuck group names the transaction that holds its offsets", async (user) => {
+  await broker.kill();
+  await start("alert.group.stuck.ms=1000");
+  await broker.topic("bills", orders(3));
+  await broker.api("groups/ledger/offsets", { topic: "bills", to: "earliest" });
+  await leaveOffset("booking", "ledger", "bills");
+  await user.signsIn("admin", "?open=group_stuck");
+  await user.sees('the open transaction of producer "booking" holds its offsets');
 });

@@ -82,12 +82,26 @@ scenario("a held job locks its queue, and a reset counts the finished jobs", asy
   await user.opens("queues?search=prints");
   await user.clicks("Delete prints");
   await user.sees("The queue has workers; stop them first");
-  await user.clicks("Close", "prints");
+  await user.clicks("Close", "Groups", "Running");
+  await user.sees("prints Active share 0 1 1");
+  await user.clicks("Stopped");
+  await user.sees("prints", false);
+  await user.opens("groups/prints");
   await user.sees("In flight 1");
-  assert.deepEqual(await user.texts(".heading :disabled"), ["Reset offsets", "Delete group"]);
+  assert.deepEqual(await user.texts(".heading :disabled"), ["Reset offsets", "Delete queue"]);
   await broker.api("queues/prints/release", { receipt: first });
-  await user.clicks("Reset offsets", "Preview");
+  await addLetters("prints", 2);
+  await user.clicks("Reset offsets");
+  await user.fills({ Topic: "orders" });
+  await user.clicks("Preview");
+  await user.sees("The queue does not read topic orders");
+  await user.fills({ Topic: "", "Move to": "latest" });
+  await user.clicks("Preview");
+  await user.sees("prints 0 0 5 skips up to 1 unfinished job Cancel");
+  await user.fills({ "Move to": "earliest" });
+  await user.clicks("Preview");
   await user.sees("prints 0 0 0 runs 4 finished jobs again");
+  await user.sees("those of dead letters, even of discarded ones. The queue keeps its 2 open letters");
   await user.clicks("Reset", "Close");
   await user.sees("Backlog 5");
 
@@ -108,13 +122,50 @@ scenario("a held job locks its queue, and a reset counts the finished jobs", asy
 
 scenario("a queue shows that it fails, or has no topic", async (user) => {
   await run("queue create bills -p 1 --set share.retry.backoff.ms=1h --set share.retry.backoff.max.ms=1h");
-  for (const receipt of await take("bills", 10)) await broker.api("queues/bills/release", { receipt });
+  for (const [at, receipt] of (await take("bills", 10)).entries()) {
+    await broker.api("queues/bills/release", { receipt, error: `<b>no database</b> for bill ${at}` });
+  }
+  await user.opens("groups?search=bills");
+  await user.sees("bills Failing share");
+  await user.clicks("bills");
+  await user.sees("the broker has paused their retries");
+  await user.sees(": <b>no database</b> for bill 9");
+  await user.inspects("failing-queue");
   await user.opens("queues?search=bills");
   await user.sees("bills Failing");
   await run("topic delete bills --yes");
   await user.sees("bills No topic");
   await user.clicks("bills");
   await user.sees("State No topic");
+});
+
+scenario("the page of a queue deletes the whole queue, and an unknown queue has no letters", async (user) => {
+  await run("queue create stamps -p 1");
+  for (const receipt of await take("stamps", 2)) await broker.api("queues/stamps/accept", { receipt });
+  await assert.rejects(broker.api("groups/stamps", undefined, "DELETE"), /finished jobs would run again/);
+  await user.opens("groups/stamps");
+  await user.clicks("Delete queue");
+  await user.sees("The topic stamps is deleted too, with all its messages.");
+  await user.clicks("Delete");
+  await user.page.waitForFunction(() => location.hash === "#/queues");
+  assert.equal((await broker.api("topics?search=stamps")).total, 0);
+  await user.opens("queues?queue=stamps");
+  await user.sees("Dead letters of stamps There is no such queue");
+  user.expectedErrors(/404/);
+});
+
+scenario("a letter shows a binary value as hex, and a long text without half a character", async (user) => {
+  await run("queue create photos -p 1");
+  const records = [{ value: { base64: "/9j/4A==" } }, { value: "\0\x01a" }, { value: `a${"é".repeat(200)}` }];
+  await broker.api("topics/photos/records", { records });
+  for (const _ of records) {
+    const { jobs } = await broker.api("queues/photos/receive", { max_jobs: 1 });
+    await broker.api("queues/photos/reject", { receipt: jobs[0].receipt });
+  }
+  await user.opens("groups/photos");
+  await user.sees("hex ff d8 ff e0 Retry");
+  await user.sees("hex 00 01 61 Retry");
+  await user.sees(`a${"é".repeat(127)} Retry`);
 });
 
 scenario("all letters are those that the question has counted, and other groups need a confirmation", async (user) => {

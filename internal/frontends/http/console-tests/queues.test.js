@@ -28,7 +28,7 @@ scenario("a share group shows its backlog, sends its dead letters again, and is 
   await member.reject(0);
 
   await user.opens("groups");
-  await user.sees("workers Stable share 1 1 2");
+  await user.sees("workers Active share 1 1 2");
   await user.sees("dlq.jobs Dead letters 1");
   await user.inspects("waiting");
   await user.clicks("workers");
@@ -67,6 +67,7 @@ scenario("the page of queues pauses, purges and deletes one, and handles single 
   await user.sees("mails No workers 0 0 3");
   await user.clicks("Show dead letters of mails");
   await user.sees("mails-0, offset 0 1 exit code 3");
+  assert.deepEqual(await user.texts('table[aria-label="Dead letters"] td:first-child'), ["0:0", "0:1", "0:2"]);
   await user.clicks("Error output of letter 0:0");
   await user.sees("<b>no such user</b>");
   await user.clicks("Close");
@@ -96,7 +97,7 @@ scenario("the page of queues pauses, purges and deletes one, and handles single 
   await user.sees("Unfinished jobs: 6.");
   await user.clicks("Delete");
   await user.page.waitForFunction(() => !document.body.textContent?.includes("mails"));
-  user.expectedErrors(/409/);
+  user.expectedErrors(/404|409/);
 });
 
 scenario("a queue is green only with workers, and its page leads with Pause and its letters", async (user) => {

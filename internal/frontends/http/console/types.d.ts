@@ -127,6 +127,8 @@ type Group = Lag & {
   topics: number;
   restricted?: true;
   internal?: true;
+  /** Only for a share group. */
+  queue_state?: string | null;
 };
 type Member = {
   id: string;
@@ -165,6 +167,7 @@ type DeadLetter = {
   output?: string | null;
   has_copy: boolean;
   preview: string | null;
+  preview_base64?: string;
 };
 type DeadLetterList = {
   topic: string | null;
@@ -186,7 +189,14 @@ type Queue = {
 } & Lag &
   QueueState;
 type QueueTopics = { topics: { topic: string; kept_because: string | null }[] };
-type OffsetChange = { topic: string; partition: number; old: number | null; new: number; again?: number };
+type OffsetChange = {
+  topic: string;
+  partition: number;
+  old: number | null;
+  new: number;
+  again?: number;
+  skipped?: number;
+};
 
 type MemoryUse = { name: string; doc: string; bytes: number; limit: number | null; in_budget: boolean };
 type MemoryReport = {

@@ -2,11 +2,11 @@
 
 /**
  * The text, unless it has control characters: binary data is often valid UTF-8.
- * @param {Data} data
+ * @param {Pick<Data, "text" | "base64">} data
  */
 export const readable = ({ text }) => (/[^\P{Cc}\t\r\n]/u.test(text ?? "") ? undefined : text);
 
-/** @param {Data} data */
+/** @param {Pick<Data, "text" | "base64">} data */
 export function bytesOf({ text, base64 }) {
   if (base64 == null) return new TextEncoder().encode(text);
   return Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0));

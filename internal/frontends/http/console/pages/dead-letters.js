@@ -1,6 +1,7 @@
 // The dead letters of a share group, and the dialogs that send them again or discard them.
 
 import { call, path, withQuery } from "../lib/api.js";
+import { bytesOf, hex, readable } from "../lib/data.js";
 import { count, dateTime, plural } from "../lib/format.js";
 import { useMay } from "../lib/may.js";
 import { refresh, usePoll } from "../lib/poll.js";
@@ -13,6 +14,8 @@ import { topicLink } from "./topics.js";
 
 /** Each request reads the dead-letter topic. */
 const POLL_MS = 5000;
+/** How many bytes of a binary value the table shows. */
+const HEX_BYTES_MAX = 32;
 const PREFIX = "errors.deadletterqueue";
 
 /**
@@ -184,6 +187,7 @@ const layout = (topic, showingOutput) => ({
   label: "Dead letters",
   key: (it) => `${it.partition}/${it.offset}`,
   columns: [
+    { title: "Letter", cell: nameOf },
     { title: "Time", cell: (it) => messageLink({ ...it, topic }, dateTime(it.time)) },
     { title: "Source", kind: "name", cell: (it) => messageLink(it.source, sourceOf(it)) },
     { title: "Deliveries", kind: "number", cell: (it) => count(it.deliveries) },
@@ -194,9 +198,19 @@ const layout = (topic, showingOutput) => ({
         ${it.error ?? it.reason ?? "–"}
         ${it.output && html`<div>${rowButton("Error output", `of letter ${nameOf(it)}`, showingOutput(it))}</div>`}`,
     },
-    { title: "Value", kind: "name", cell: (it) => (it.has_copy ? (it.preview ?? "–") : html`<em>not copied</em>`) },
+    { title: "Value", kind: "name", cell: (it) => (it.has_copy ? shownValue(it) : html`<em>not copied</em>`) },
   ],
 });
+
+/** @param {DeadLetter} letter */
+function shownValue({ preview, preview_base64 }) {
+  if (preview === null) return "–";
+  const data = preview_base64 ? { base64: preview_base64 } : { text: preview };
+  if (readable(data) !== undefined) return preview;
+  const bytes = bytesOf(data);
+  const digits = hex(bytes.subarray(0, HEX_BYTES_MAX)) + (bytes.length > HEX_BYTES_MAX ? " …" : "");
+  return html`<span class="badge">hex</span> <code>${digits}</code>`;
+}
 
 /**
  * @param {DeadLetter["source"]} place

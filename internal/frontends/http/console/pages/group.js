@@ -1,7 +1,7 @@
 // One group: its offsets, lag, history and members. The page of a queue begins with Pause and the dead letters.
 
 import { call, path } from "../lib/api.js";
-import { count, duration, lagCount, plural, short } from "../lib/format.js";
+import { count, dateTime, duration, lagCount, plural, short } from "../lib/format.js";
 import { useMay } from "../lib/may.js";
 import { usePoll } from "../lib/poll.js";
 import { h, html } from "../lib/preact.js";
@@ -12,7 +12,7 @@ import { figures, Heading, loaded, problem } from "../widgets/page.js";
 import { Plots } from "../widgets/plot.js";
 import { PagedTable, Table } from "../widgets/table.js";
 import { DeadLetters } from "./dead-letters.js";
-import { onSingleClick, stateBadge, togglePause } from "./queues.js";
+import { DeleteQueue, onSingleClick, stateBadge, togglePause } from "./queues.js";
 import { ResetOffsets } from "./reset.js";
 import { topicLink } from "./topics.js";
 import { GroupTransactions } from "./transactions.js";
@@ -20,7 +20,7 @@ import { GroupTransactions } from "./transactions.js";
 /**
  * @typedef {Record<"accepted" | "retried" | "dead" | "dropped" | "deleted", number>} Outcomes
  * @typedef {Group & QueueState & {member_list: Member[], in_flight?: number | null, oldest_ms?: number | null,
- *   outcomes?: Outcomes | null}} GroupDetail
+ *   outcomes?: Outcomes | null, last_error?: {time: number, error: string}}} GroupDetail
  */
 
 /** @type {import("../widgets/table.js").Layout<GroupOffset>} */
@@ -89,10 +89,12 @@ export function GroupPage({ id }) {
       ${polled.data?.paused ? "Resume" : "Pause"}
     </button>`;
   const reset = () => dialog.open("Reset offsets", h(ResetOffsets, { group: id }));
+  const leave = () => go(isShared ? "#/queues" : "#/groups");
   const confirmation = html`
-    <${DialogForm} submit="Delete" danger action=${() => call("DELETE", url).then(() => go("#/groups"))}>
+    <${DialogForm} submit="Delete" danger action=${() => call("DELETE", url).then(leave)}>
       <p>The broker forgets how far this group has read. The messages stay.</p>
     <//>`;
+  const remove = () => dialog.open(`Delete ${id}?`, isShared ? h(DeleteQueue, { id, onDeleted: leave }) : confirmation);
   /** @param {GroupDetail} group */
   const view = (group) => html`
     ${figures({
@@ -101,7 +103,7 @@ export function GroupPage({ id }) {
       Members: count(group.members),
       Type: group.type,
     })}
-    ${group.internal && html`<p class="notice">${INTERNAL}</p>`}
+    ${group.queue_state === "failing" && failingNotice(group)}
     ${h(GroupTransactions, { group: id })}
     ${group.lag_incomplete && html`<p class="notice">${whyIncomplete(group)}</p>`}
     ${isShared && html`${h(DeadLetters, { group: id })}<h2>Outcomes</h2>${figures(outcomeFigures(group))}`}
@@ -114,14 +116,14 @@ export function GroupPage({ id }) {
     ${hasMembers && html`<h2>Members</h2><${Table} layout=${MEMBERS} rows=${group.member_list} />`}`;
   const changes = html`
     ${may("READ") && html`<button class=${isShared ? "" : "primary"} disabled=${locked} onClick=${reset}>Reset offsets</button>`}
-    ${may("DELETE") && html`<button disabled=${locked} onClick=${() => dialog.open(`Delete ${id}?`, confirmation)}>Delete group</button>`}`;
+    ${may("DELETE") && html`<button disabled=${locked} onClick=${remove}>${isShared ? "Delete queue" : "Delete group"}</button>`}`;
   return html`
     <${Heading} title=${id}>
       ${isShared && may("ALTER_CONFIGS") && pause}
       ${polled.data && !polled.data.internal && changes}
     <//>
     ${problem(pausing.error)}
-    ${loaded(polled, view)}
+    ${loaded(polled, (group) => (group.internal ? html`<p class="notice">${INTERNAL}</p>` : view(group)))}
     ${dialog.view}`;
 }
 
@@ -147,6 +149,14 @@ const outcomeFigures = ({ outcomes }) => ({
   Dropped: count(outcomes?.dropped),
   Deleted: count(outcomes?.deleted),
 });
+
+/** @param {GroupDetail} group */
+const failingNotice = ({ last_error }) => html`
+  <div class="notice error">
+    <p><b>All recent jobs have failed, so the broker has paused their retries.</b> It resumes when a few jobs succeed.</p>
+    ${last_error && html`<p>${`The last error, at ${dateTime(last_error.time).slice(0, 19)}: `}<code>${last_error.error}</code></p>`}
+    ${!last_error && html`<p>The broker has no error that it can show you. Read the workers' logs.</p>`}
+  </div>`;
 
 /** @param {Lag} total */
 function whyIncomplete({ uncommitted }) {

@@ -10,6 +10,7 @@ import { select, useFields } from "../widgets/form.js";
 import { NoneVisible } from "../widgets/hidden.js";
 import { Heading, switcher } from "../widgets/page.js";
 import { PagedTable } from "../widgets/table.js";
+import { stateBadge } from "./queues.js";
 import { ENDS, TopicField } from "./reset.js";
 import { Waiting } from "./waiting.js";
 
@@ -27,7 +28,10 @@ export const GROUPS = {
     {
       title: "State",
       sort: "state",
-      cell: (it) => html`<span class="badge ${it.state === "Stable" ? "good" : ""}">${it.state}</span>`,
+      cell: (it) =>
+        it.type === "share" && !it.restricted
+          ? stateBadge(it)
+          : html`<span class="badge ${it.state === "Stable" ? "good" : ""}">${it.state}</span>`,
     },
     { title: "Type", cell: (it) => (it.internal ? "internal" : it.type) },
     { title: "Members", sort: "members", kind: "number", cell: (it) => count(it.restricted ? null : it.members) },
@@ -37,7 +41,7 @@ export const GROUPS = {
 };
 
 /** @type {Record<string, import("../lib/api.js").Query>} */
-const FILTERS = { All: {}, Running: { has_members: "true" }, Stopped: { has_members: "false" } };
+const FILTERS = { All: {}, Running: { running: "true" }, Stopped: { running: "false" } };
 
 export function GroupsPage() {
   const dialog = useDialog();

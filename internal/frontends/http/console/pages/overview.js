@@ -44,9 +44,9 @@ export function OverviewPage({ broker }) {
   /** @type {import("../lib/poll.js").Polled<Report>} */
   const findings = usePoll("findings", 5000);
   /** @type {import("../lib/poll.js").Polled<List<Group>>} */
-  const running = usePoll(`groups?has_members=true&sort=lag&order=desc&limit=${RUNNING_ROWS}`);
+  const running = usePoll(`groups?running=true&sort=lag&order=desc&limit=${RUNNING_ROWS}`);
   /** @type {import("../lib/poll.js").Polled<List<Group>>} */
-  const stopped = usePoll(`groups?has_members=false&sort=lag&order=desc&limit=${RUNNING_ROWS}`);
+  const stopped = usePoll(`groups?running=false&behind=true&sort=lag&order=desc&limit=${RUNNING_ROWS}`);
   const dialog = useDialog();
   const { data, error } = findings;
   const denial = !data && error?.includes("lacks the permission") && error;
@@ -124,16 +124,12 @@ const runningGroups = ({ total, items }) =>
  * A consumer that has just died gets no finding yet, so its lag must stay in sight.
  * @param {List<Group>} list
  */
-function stoppedGroups({ total, items }) {
-  const behind = items.filter((it) => it.lag !== 0 || it.lag_incomplete);
-  const rows = behind.filter((it) => !it.internal);
-  const mayHaveMore = behind.length === items.length && total > items.length;
-  if (!rows.length && !mayHaveMore) return null;
-  return html`
+const stoppedGroups = ({ total, items }) =>
+  total > 0 &&
+  html`
     <h2>Lag of stopped groups</h2>
-    <${Table} layout=${STOPPED} rows=${rows} />
-    ${mayHaveMore && html`<p>${moreGroups(total - rows.length, "Stopped")}</p>`}`;
-}
+    <${Table} layout=${STOPPED} rows=${items} />
+    ${total > items.length && html`<p>${moreGroups(total - items.length, "Stopped")}</p>`}`;
 
 /** @param {Disk} disk */
 function diskUse({ total_bytes, free_bytes, stored_bytes, growth_bytes_per_day, growth_measured_ms, days_left }) {

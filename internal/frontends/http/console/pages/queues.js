@@ -80,7 +80,7 @@ const TONES = { active: "good", "no workers": "warning", failing: "error", "no t
 
 /**
  * The state that `ottla queue list` shows.
- * @param {QueueState} queue
+ * @param {{queue_state?: string | null}} queue
  */
 export function stateBadge({ queue_state }) {
   const state = queue_state ?? "unknown";
@@ -146,7 +146,7 @@ function PurgeQueue({ id, onPurged }) {
  * Shows what would go with the queue, and deletes only that. If the topics grow meanwhile, it asks again.
  * @param {{id: string, onDeleted: () => void}} props
  */
-function DeleteQueue({ id, onDeleted }) {
+export function DeleteQueue({ id, onDeleted }) {
   const url = path`groups/${id}/delete-queue`;
   const [plan, setPlan] = useState(/** @type {QueuePlan | Error | null} */ (null));
   const [numbers, setNumbers] = useState("");
@@ -175,6 +175,7 @@ function DeleteQueue({ id, onDeleted }) {
     <${DialogForm} submit="Delete" danger action=${remove}>
       <p>The queue loses its settings and its unfinished jobs. ${numbers}</p>
       ${lines}
+      ${plan.topics.length > topics.length && html`<p>A new queue for a topic that stays can run its finished jobs again.</p>`}
       ${plan.warnings?.length > 0 && planNotice(plan)}
     <//>`;
 }

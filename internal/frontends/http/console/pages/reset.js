@@ -85,6 +85,7 @@ export function ResetOffsets({ group }) {
         </p>
       </div>
       ${changes && changeTable(changes)}
+      ${changes?.some((it) => it.again) && h(LettersNotice, { group })}
       ${problem(dryRun.error || (changes ? "" : reset.error))}
       <div class="row end">
         ${closeButton("Cancel")}
@@ -92,6 +93,21 @@ export function ResetOffsets({ group }) {
           onClick=${reset.run}>Reset</button>
       </div>
     </form>`;
+}
+
+/**
+ * A reset does not tell dead jobs from other finished ones.
+ * @param {{group: string}} props
+ */
+function LettersNotice({ group }) {
+  /** @type {import("../lib/poll.js").Polled<DeadLetterList>} */
+  const { data } = usePoll(path`groups/${group}/dead-letters`, 60_000);
+  const open = data?.total ? plural(data.total, "open letter") : "open letters";
+  return html`
+    <p class="notice">
+      The finished jobs include those of dead letters, even of discarded ones.
+      ${data?.total !== 0 && ` The queue keeps its ${open}, and a retry would run such a job once more.`}
+    </p>`;
 }
 
 /**
@@ -189,10 +205,15 @@ const changeTable = (changes) => html`
 function effect(change) {
   if (change.old === null) return "starts here";
   const step = change.new - change.old;
-  if (change.again) {
-    const jobs = plural(change.again, "finished job");
-    return step > 0 ? `skips up to ${count(step)}, runs up to ${jobs} again` : `runs ${jobs} again`;
+  // An older coordinator does not count what is skipped.
+  const skipped = change.skipped ?? Math.max(0, step);
+  if (change.again === undefined) {
+    if (step < 0) return `reads ${count(-step)} again`;
+    return skipped ? `skips ${count(skipped)}` : "none";
   }
-  if (step === 0) return "none";
-  return step > 0 ? `skips ${count(step)}` : `reads ${count(-step)} again`;
+  const effects = [
+    skipped > 0 && `skips up to ${plural(skipped, "unfinished job")}`,
+    change.again > 0 && `runs ${step > 0 ? "up to " : ""}${plural(change.again, "finished job")} again`,
+  ];
+  return effects.filter(Boolean).join(", ") || "none";
 }

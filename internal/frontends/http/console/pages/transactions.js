@@ -4,7 +4,7 @@ import { call, path, withQuery } from "../lib/api.js";
 import { count, dateTime, duration } from "../lib/format.js";
 import { useMay } from "../lib/may.js";
 import { usePoll } from "../lib/poll.js";
-import { h, html } from "../lib/preact.js";
+import { h, html, useState } from "../lib/preact.js";
 import { useDialog } from "../widgets/dialog.js";
 import { Empty, figures, Heading, loaded, noSuchTab } from "../widgets/page.js";
 import { confirming, rowButton, viewTabs, withActions } from "../widgets/section.js";
@@ -18,7 +18,7 @@ import { topicLink } from "./topics.js";
  * @typedef {{topic: string, partition: number, first_offset: number, held: number | null, producer_id: number,
  *   id: string | null, hanging: boolean}} OpenTransaction
  * @typedef {{group: string, id: string | null}} PendingOffsets
- * @typedef {ReturnType<typeof useDialog>} Dialog
+ * @typedef {ReturnType<typeof useAbortDialog>} Dialog
  */
 
 const VIEWS = { open: "Open", partitions: "Blocked partitions", all: "All ids" };
@@ -84,7 +84,7 @@ export function TransactionsPage({ parts: [view, id] }) {
   if (view && !Object.hasOwn(VIEWS, view)) {
     return html`<${Heading} title="Transactions" />${viewTabs("transactions", VIEWS, view)}${noSuchTab()}`;
   }
-  return h(Lists, { view: view === "partitions" || view === "all" ? view : "open" });
+  return h(Lists, { key: view, view: view === "partitions" || view === "all" ? view : "open" });
 }
 
 /**
@@ -142,7 +142,7 @@ function Readers({ topic }) {
 
 /** @param {{view: keyof typeof VIEWS}} props */
 function Lists({ view }) {
-  const dialog = useDialog();
+  const dialog = useAbortDialog();
   const mayAbort = useMay("TRANSACTIONAL_ID")("WRITE");
   const mayAbortHanging = ["ALTER", "CLUSTER_ACTION"].some(useMay("CLUSTER"));
   /** @type {import("../lib/poll.js").Polled<List<OpenTransaction>>} */
@@ -190,6 +190,7 @@ function Lists({ view }) {
   return html`
     <${Heading} title="Transactions" />
     ${viewTabs("transactions", VIEWS, view)}
+    ${dialog.notice}
     ${view !== "partitions" && Boolean(hanging?.total) && warning}
     ${lists[view]}
     ${dialog.view}`;
@@ -199,7 +200,7 @@ function Lists({ view }) {
 function OneId({ id }) {
   /** @type {import("../lib/poll.js").Polled<Transaction & {topics: TransactionTopic[]}>} */
   const polled = usePoll(path`transactions/${id}`);
-  const dialog = useDialog();
+  const dialog = useAbortDialog();
   const may = useMay("TRANSACTIONAL_ID", id);
   const details = loaded(
     polled,
@@ -219,8 +220,25 @@ function OneId({ id }) {
     <${Heading} title=${id}>
       ${may("WRITE") && html`<button disabled=${polled.data?.state !== "Ongoing"} onClick=${abort(dialog, id, async () => polled.data?.started)}>Abort transaction</button>`}
     <//>
+    ${dialog.notice}
     ${details}
     ${dialog.view}`;
+}
+
+/** A dialog, and the notice that confirms its last abort. */
+function useAbortDialog() {
+  const dialog = useDialog();
+  const [aborted, setAborted] = useState("");
+  return {
+    view: dialog.view,
+    /** @type {typeof dialog.open} */
+    open(title, children) {
+      setAborted("");
+      dialog.open(title, children);
+    },
+    setAborted,
+    notice: aborted && html`<p class="notice good" role="status">${`The broker has aborted ${aborted}.`}</p>`,
+  };
 }
 
 /**
@@ -233,7 +251,10 @@ const abort = (dialog, id, start) =>
     title: `Abort the transaction of ${id}?`,
     text: "Consumers with read_committed skip its messages in all partitions. Its producer is fenced, and must start again.",
     submit: "Abort",
-    action: async () => call("POST", path`transactions/${id}/abort`, { started: await start() }),
+    async action() {
+      await call("POST", path`transactions/${id}/abort`, { started: await start() });
+      dialog.setAborted(`the transaction of ${id}`);
+    },
   });
 
 /**
@@ -261,7 +282,10 @@ const abortHanging = (dialog, { topic, partition, first_offset }) =>
     title: `Abort the hanging transaction in ${topic}?`,
     text: `Consumers with read_committed skip its messages in partition ${partition}, and read on.`,
     submit: "Abort",
-    action: () => call("DELETE", path`open-transactions/${topic}/${partition}/${first_offset}`),
+    async action() {
+      await call("DELETE", path`open-transactions/${topic}/${partition}/${first_offset}`);
+      dialog.setAborted(`the hanging transaction in ${topic}, partition ${partition}`);
+    },
   });
 
 /** @param {string} id */
