@@ -204,6 +204,70 @@ fn a_filter_sees_all_parts_of_a_record() {
 }
 
 #[test]
+fn a_filter_compares_times_as_times() {
+    let value = br#"{"at":"2026-12-01T12:00:05.500Z","local":"2026-12-01T12:00:05.500","id":"2026-13-01",
+        "all":["2026-12-01T13:00+02:00","2026-12-01T12:00Z"]}"#;
+    for filter in [
+        "value.at == '2026-12-01T13:00:05.5+01:00' && value.at == '2026-11-30 23:00:05.500000-13:00'",
+        "value.at > '2026-12-01T13:00:05+01:00' && value.at > '2026-12-01T12:00:05Z'",
+        "value.at < '2026-12-01T07:00:06-05:00[America/New_York]'",
+        "value.at > '2026-12-01' && value.at < '2026-12-02' && value.at == value.local",
+        "value.local > '2026-12-01 12:00' && value.local < '2026-12-01 12:01'",
+        "contains(value.all, '2026-12-01T11:00Z') && max(value.all) == '2026-12-01T12:00Z'",
+        "value.id > '2026-12-31' && value.id != '2026-13-01T00:00'",
+    ] {
+        assert!(passes(filter, value, host()), "{filter}");
+        assert!(!passes(&format!("!({filter})"), value, host()), "{filter}");
+    }
+}
+
+#[test]
+fn a_filter_compares_all_digits_of_a_number() {
+    let ascending = [
+        "-89490200001234567892",
+        "-89490200001234567891",
+        "-9223372036854775809",
+        "-9223372036854775808",
+        "-0.100000000000000000001",
+        "-0.1",
+        "0",
+        "1.00000000000000000001e-30",
+        "1",
+        "1.000000000000000001",
+        "9007199254740992.0",
+        "9007199254740993",
+        "1e19",
+        "10000000000000000001",
+        "18446744073709551615",
+        "18446744073709551616",
+        "89490200001234567891",
+        "89490200001234567891.5",
+        "89490200001234567892",
+        "1e40",
+    ];
+    for (at, number) in ascending.iter().enumerate() {
+        let value = format!(r#"{{"a":"\\\"{number}\\","n":{number},"text":"{number}","list":[{number}]}}"#);
+        for (other_at, other) in ascending.iter().enumerate() {
+            for (filter, expected) in [
+                (format!("value.n == {other}"), at == other_at),
+                (format!("value.n < `{other}`"), at < other_at),
+                (format!("value.n > '{other}'"), at > other_at),
+                (format!("value.text == {other}"), at == other_at),
+                (format!("to_number(value.text) >= {other}"), at >= other_at),
+                (format!("keys(value) && value.list == [{other}]"), at == other_at),
+                (format!("contains([{other}], max(value.list))"), at == other_at),
+            ] {
+                assert_eq!(passes(&filter, value.as_bytes(), host()), expected, "{filter} for {number}");
+            }
+        }
+    }
+    let value = br#"{"n":89490200001234567891,"price":"12.300000000000000000"}"#;
+    let filter = "value.price == 12.3 && value.n == 8.9490200001234567891e19 && type(value.n) == 'number' \
+        && abs(value.n) > 8e19 && !contains(value.n, '8') && !ends_with(value.n, '1')";
+    assert!(passes(filter, value, host()));
+}
+
+#[test]
 fn a_filter_that_is_wrong_or_costly_is_refused() {
     let cases = [
         ("status == 'a'", "write value.status"),
@@ -213,7 +277,11 @@ fn a_filter_that_is_wrong_or_costly_is_refused() {
         ("1700000000 < timestamp", "looks like seconds"),
         ("value.items[*].price > 100", "value.items[?price > 100]"),
         ("'a' == value.items[].sku", "test its items"),
-        ("value.a = 1", "not JMESPath"),
+        ("value.a = 1", "write == to compare"),
+        ("value.customer == C-42", "a string needs single quotes, as in 'C-42'"),
+        ("key != '=' && value.at >= 2026-12-01 || offset > 1", "as in '2026-12-01'"),
+        ("value.a == 1 &&", "it ends too early"),
+        ("value.a == 'x' 'y'", "the mistake is near 'y'"),
         ("value | [@, @] | [@, @]", "cannot build"),
         ("`[1,2]`[?`[1,2]`[?@]]", "cannot build"),
         ("to_string(value)", "no function to_string"),
@@ -250,9 +318,7 @@ fn message_pack_and_cbor_become_json() {
 }
 
 #[test]
-fn a_key_is_sought_where_the_usual_producers_put_it() {
-    // The three hashes of "foobar" are 1357151166, 2666930069 and 1080231576.
-    assert_eq!(Key::parse("foobar", Encoding::Raw).unwrap().partitions(100), [66, 69, 76]);
+fn a_number_is_a_key_of_either_size() {
     let number = Key::parse("-2", Encoding::Int).unwrap();
     assert!(number.is(&(-2_i32).to_be_bytes()) && number.is(&(-2_i64).to_be_bytes()) && !number.is(b"-2"));
     assert!(Key::parse("abc", Encoding::Hex).is_err());

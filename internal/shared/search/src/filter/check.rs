@@ -3,14 +3,14 @@
 //! Nothing that is allowed here builds a value that is larger than its input. So the work for a record is at most its size times
 //! the size of the filter.
 
-use std::{ops::RangeInclusive, sync::Mutex};
+use std::{cmp::Ordering, ops::RangeInclusive, sync::Mutex};
 
 use jmespath::{Context, DEFAULT_RUNTIME, Rcvar, Runtime, Variable, ast::Ast};
 
 use super::{
     FIELDS, Field, Filter, VALUE_BYTES,
-    compare::{compare, is_equal},
-    source,
+    compare::{compare, extreme, is_equal},
+    number, source,
 };
 use crate::{choose, parse_time, pattern::Matcher};
 
@@ -157,23 +157,38 @@ impl Checker {
         Ok(match name {
             "matches" => {
                 self.regexes += 1;
-                let source =
-                    constant(&args[1]).and_then(|it| it.as_string()).filter(|_| self.regexes <= REGEXES_MAX);
+                let source = constant(&args[1])
+                    .and_then(|it| number::text(it))
+                    .filter(|_| self.regexes <= REGEXES_MAX);
                 let source =
                     source.ok_or(format!("write matches(FIELD, 'REGEX'), at most {REGEXES_MAX} times"))?;
                 let regex = Matcher::guarded(source, false)?;
                 self.filter.memory += regex.memory();
                 let regex = Mutex::new(regex);
                 self.add(move |args, _| {
-                    Some(truth(regex.lock().ok()?.is_in(args[0].as_string()?.as_bytes())))
+                    Some(truth(regex.lock().ok()?.is_in(number::text(&args[0])?.as_bytes())))
                 })
             }
             "contains" => self.add(|args, _| match &*args[0] {
                 Variable::Array(items) => Some(truth(items.iter().any(|it| is_equal(it, &args[1])))),
-                text => Some(truth(text.as_string()?.contains(args[1].as_string()?.as_str()))),
+                text => Some(truth(number::text(text)?.contains(number::text(&args[1])?))),
             }),
-            _ => self
-                .add(move |args, context| DEFAULT_RUNTIME.get_function(name)?.evaluate(args, context).ok()),
+            "max" => self.add(|args, _| extreme(&args[0], Ordering::Greater)),
+            "min" => self.add(|args, _| extreme(&args[0], Ordering::Less)),
+            "not_null" => self.add(|args, _| args.iter().find(|it| !it.is_null()).cloned()),
+            "to_number" => self.add(move |args, context| {
+                number::as_long(&args[0])
+                    .or_else(|| DEFAULT_RUNTIME.get_function(name)?.evaluate(args, context).ok())
+            }),
+            _ => self.add(move |args, context| {
+                let function = DEFAULT_RUNTIME.get_function(name)?;
+                match args {
+                    [only] => function.evaluate(&[number::rounded(only)], context).ok(),
+                    // These are `starts_with` and `ends_with`.
+                    _ if args.iter().any(|it| number::text(it).is_none()) => None,
+                    _ => function.evaluate(args, context).ok(),
+                }
+            }),
         })
     }
 
@@ -196,8 +211,9 @@ impl Checker {
 fn convert_time(node: &Ast, other: &mut Ast) -> Result<(), String> {
     if matches!(node, Ast::Field { name, .. } if name == "timestamp")
         && let Ast::Literal { value, .. } = other
-        && let Some(text) =
-            value.as_string().cloned().or_else(|| value.as_number().map(|it| it.floor().to_string()))
+        && let Some(text) = number::text(value)
+            .map(String::from)
+            .or_else(|| number::rounded(value).as_number().map(|it| it.floor().to_string()))
     {
         *value = Variable::Number(parse_time(&text)?.into()).into();
     }
@@ -207,7 +223,7 @@ fn convert_time(node: &Ast, other: &mut Ast) -> Result<(), String> {
 /// Refuses a comparison with a constant that has the same result for every record.
 fn check_types(node: &Ast, other: &Ast, is_of_record: bool) -> Result<(), String> {
     let Some(value) = constant(other).filter(|it| !it.is_array() && !it.is_null()) else { return Ok(()) };
-    let is_word = value.as_string().is_some_and(|it| it.parse::<f64>().is_err());
+    let is_word = number::text(value).is_some_and(|it| it.parse::<f64>().is_err());
     match node {
         Ast::Field { name, .. } if is_of_record && is_word => match name.as_str() {
             "partition" | "offset" => Err(format!("{name} is a number, so compare it with a number")),

@@ -2,8 +2,10 @@
 
 use std::cmp::Ordering;
 
-use jmespath::{Variable, ast::Comparator};
-use serde_json::Number;
+use jiff::fmt::temporal::Pieces;
+use jmespath::{Rcvar, Variable, ast::Comparator};
+
+use super::number;
 
 /// `None` if the values have no order.
 pub(super) fn compare(left: &Variable, comparator: &Comparator, right: &Variable) -> Option<bool> {
@@ -22,26 +24,47 @@ pub(super) fn is_equal(left: &Variable, right: &Variable) -> bool {
         (Variable::Bool(truth), Variable::String(text)) | (Variable::String(text), Variable::Bool(truth)) => {
             text.parse() == Ok(*truth)
         }
+        (Variable::Array(left), Variable::Array(right)) => {
+            left.len() == right.len() && left.iter().zip(right).all(|(left, right)| is_equal(left, right))
+        }
+        (Variable::Object(left), Variable::Object(right)) => {
+            left.len() == right.len()
+                && left.iter().zip(right).all(|(left, right)| left.0 == right.0 && is_equal(left.1, right.1))
+        }
         _ => order(left, right).map_or_else(|| left == right, Ordering::is_eq),
     }
 }
 
-/// Keys and headers are texts, even if they hold numbers. So a text that is compared with a number counts as one.
+/// The item of a list that is in this order to all others. `None` if the items have no order.
+pub(super) fn extreme(list: &Variable, wanted: Ordering) -> Option<Rcvar> {
+    let items = list.as_array()?;
+    let found = items
+        .iter()
+        .try_fold(items.first()?, |best, item| Some(if order(item, best)? == wanted { item } else { best }));
+    found.cloned()
+}
+
 fn order(left: &Variable, right: &Variable) -> Option<Ordering> {
-    if let (Variable::String(left), Variable::String(right)) = (left, right) {
-        return Some(left.cmp(right));
-    }
-    let (left, right) = (number(left)?, number(right)?);
-    match (left.as_i128(), right.as_i128()) {
-        (Some(left), Some(right)) => Some(left.cmp(&right)),
-        _ => left.as_f64()?.partial_cmp(&right.as_f64()?),
+    match (number::text(left), number::text(right)) {
+        (Some(left), Some(right)) => Some(order_of_times(left, right).unwrap_or_else(|| left.cmp(right))),
+        _ => number::order(left, right),
     }
 }
 
-fn number(value: &Variable) -> Option<Number> {
-    match value {
-        Variable::Number(number) => Some(number.clone()),
-        Variable::String(text) => text.parse().ok(),
-        _ => None,
+/// `None` unless both texts are dates in ISO 8601. If one has no offset from UTC, the clock times count as they are written.
+fn order_of_times(left: &str, right: &str) -> Option<Ordering> {
+    let starts_like_date = |text: &str| matches!(text.as_bytes(), [_, _, _, _, b'-', _, _, b'-', _, _, ..]);
+    if !starts_like_date(left) || !starts_like_date(right) {
+        return None;
     }
+    let read = |text: &str| {
+        let pieces = Pieces::parse(text).ok()?;
+        Some((pieces.date().to_datetime(pieces.time().unwrap_or_default()), pieces.to_numeric_offset()))
+    };
+    Some(match (read(left)?, read(right)?) {
+        ((left, Some(left_offset)), (right, Some(right_offset))) => {
+            left.duration_since(right).cmp(&left_offset.duration_since(right_offset))
+        }
+        ((left, _), (right, _)) => left.cmp(&right),
+    })
 }

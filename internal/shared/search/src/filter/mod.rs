@@ -2,14 +2,16 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `source` | lets people write numbers and truth values without backticks |
+//! | `source` | lets people write numbers and truth values without backticks, and explains mistakes |
 //! | `check` | refuses what could take more than linear time or memory, and mistakes that would match nothing |
-//! | `compare` | compares exactly, and numbers with their texts |
+//! | `compare` | compares exactly: times as times, and numbers with their texts |
+//! | `number` | keeps all digits of long numbers |
 //! | `members` | finds some members of an object without parsing the others |
 
 mod check;
 mod compare;
 mod members;
+mod number;
 mod source;
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
@@ -56,13 +58,7 @@ impl FromStr for Filter {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let parsed = jmespath::parse(&source::standard(text)?).map_err(|error| {
-            format!(
-                "the filter is not JMESPath such as value.status == 'FAILED' && value.amount > 10: {}",
-                error.reason
-            )
-        })?;
-        check::checked(parsed)
+        check::checked(source::parse(text)?)
     }
 }
 
@@ -153,6 +149,10 @@ impl<H: Host> Tree<'_, H> {
         let values = count(b',') + count(b'[');
         let objects = count(b'{');
         self.take(2 * bytes.len() + VALUE_BYTES * values + (VALUE_BYTES + OBJECT_BYTES) * objects)?;
+        if number::has_long(bytes) {
+            self.take(2 * bytes.len())?;
+            return Some(serde_json::from_slice(&number::marked(bytes)));
+        }
         Some(serde_json::from_slice(bytes))
     }
 

@@ -1,14 +1,52 @@
-//! Prepares the text of a filter for the parser.
+//! Prepares the text of a filter for the parser, and explains its errors.
 //!
 //! JMESPath wants backticks around `10` and `true`. People forget them, shells interpret them, and a bare `true` would silently
 //! name a field. So they are added here.
+
+use jmespath::ast::Ast;
+
+use super::number;
 
 /// The longest filter, in bytes.
 pub(super) const BYTES_MAX: usize = 4096;
 /// The most characters at which the parser calls itself. This bounds its stack.
 const OPENERS_MAX: usize = 100;
 
-pub(super) fn standard(text: &str) -> Result<String, String> {
+pub(super) fn parse(text: &str) -> Result<Ast, String> {
+    let standard = standard(text)?;
+    jmespath::parse(&standard).map_err(|error| {
+        let advice = advice(text).unwrap_or_else(|| match standard.get(error.offset..).map(str::trim) {
+            None | Some("") => "it ends too early".into(),
+            Some(rest) => format!("the mistake is near {}", rest.replace(['`', number::MARK], "")),
+        });
+        format!("the filter is not JMESPath such as value.status == 'FAILED' && value.amount > 10: {advice}")
+    })
+}
+
+/// How to correct a single `=`, or a string without quotes after a comparison.
+fn advice(text: &str) -> Option<String> {
+    let mut rest = text;
+    while let Some(first) = rest.chars().next() {
+        if !"=!<>".contains(first) {
+            rest = &rest[token_len(first, rest)..];
+            continue;
+        }
+        let operand = rest.trim_start_matches(['=', '!', '<', '>']);
+        if rest.len() - operand.len() == 1 && first == '=' {
+            return Some("write == to compare".into());
+        }
+        let word = operand.split(['&', '|', ')', ']']).next()?.trim();
+        let is_bare =
+            word.starts_with(char::is_alphanumeric) && !word.contains(['\'', '"', '(', '[', '=', '<', '>']);
+        if is_bare && jmespath::parse(&standard(word).ok()?).is_err() {
+            return Some(format!("a string needs single quotes, as in '{word}'"));
+        }
+        rest = operand;
+    }
+    None
+}
+
+fn standard(text: &str) -> Result<String, String> {
     let too_long =
         || format!("a filter may have {BYTES_MAX} bytes, and {OPENERS_MAX} of the characters ( [ {{ ! & * .");
     if text.len() > BYTES_MAX {
@@ -26,7 +64,9 @@ pub(super) fn standard(text: &str) -> Result<String, String> {
         let is_index = before.ends_with(':') || follows_path && after.trim_start().starts_with([']', ':']);
         let is_number = (first == '-' || first.is_ascii_digit()) && !is_index;
         if (is_number || matches!(token, "true" | "false" | "null")) && !before.ends_with('.') {
-            standard.extend(["`", token, "`"]);
+            standard.extend(["`", &marked(token), "`"]);
+        } else if first == '`' {
+            standard.push_str(&marked(token));
         } else {
             standard.push_str(token);
         }
@@ -34,6 +74,10 @@ pub(super) fn standard(text: &str) -> Result<String, String> {
         openers += usize::from("([{!&*.".contains(first));
     }
     if openers > OPENERS_MAX { Err(too_long()) } else { Ok(standard) }
+}
+
+fn marked(json: &str) -> String {
+    String::from_utf8_lossy(&number::marked(json.as_bytes())).into()
 }
 
 /// The length of a quoted text, a number, a name, or else one character.
