@@ -81,8 +81,41 @@ scenario("a decoded key finds its last value", async (user) => {
   await user.sees("Warning", false);
 });
 
-scenario("a filter says how to decode records whose subject is named for the record", async (user) => {
+scenario("records whose subject is named for the record are decoded and found", async (user) => {
   const order = await serializer("shop.Order", ORDER);
+  await broker.topic("sales", [{ value: order(TEA) }, { value: order([255]) }]);
+  await user.opens("topics/sales");
+  await user.sees('AVRO {"item": "tea", "price": "0.50"}');
+  await user.fills({ Find: "0.50" });
+  await user.clicks("Search");
+  await user.sees("Found 1 in 2 messages");
+  // The other record only starts like the schema's id.
+  assert.deepEqual(Object.keys((await broker.messages("sales"))[1]?.value ?? {}).sort(), ["base64", "size"]);
+});
+
+scenario("a filter compares times as times, and all digits of a number", async (user) => {
+  const at = { name: "at", type: { type: "long", logicalType: "timestamp-millis" } };
+  await serializer("cards-value", { type: "record", name: "Visit", fields: [at] });
+  await broker.topic("cards", [
+    ...["04.999", "05", "05.001"].map((it) => ({
+      value: { json: { at: `2026-12-01T12:00:${it}Z` }, subject: "cards-value" },
+    })),
+    ...["89490200001234567891", "89490200001234567892", '"89490200001234567892"'].map((it) => ({
+      value: `{"c":${it}}`,
+    })),
+  ]);
+  for (const [filter, offsets] of Object.entries({
+    "value.at >= '2026-12-01T13:00:05+01:00'": ["1", "2"],
+    "value.c == 89490200001234567891": ["3"],
+  })) {
+    await user.opens(`topics/cards/messages?order=oldest&filter=${encodeURIComponent(filter)}`);
+    await user.sees(`Reached the end. Found ${offsets.length} in 6`);
+    assert.deepEqual(await user.texts("td:nth-child(3)"), offsets);
+  }
+});
+
+scenario("a filter says how to decode records whose subject belongs to another topic", async (user) => {
+  const order = await serializer("elsewhere-value", { ...ORDER, name: "shop.Offer" });
   await broker.topic("events", [{ value: order(TEA) }]);
   await user.opens("topics/events");
   await user.clicks("Filter and decode");

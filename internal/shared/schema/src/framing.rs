@@ -44,6 +44,12 @@ impl Part {
             record => record.is_some_and(|it| !it.contains('-')),
         }
     }
+
+    /// Whether a subject may be named for its record alone, as Java's `RecordNameStrategy` does it. Its ids then count in every
+    /// topic, for bytes that fit the schema. They do not count for keys, because a key that is an integer often starts like an id.
+    pub fn may_have_record_subject(self, subject: &str) -> bool {
+        self == Self::Value && !subject.contains('-')
+    }
 }
 
 /// The id or the GUID of a schema.

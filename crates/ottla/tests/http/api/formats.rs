@@ -206,8 +206,8 @@ fn a_decoded_key_finds_its_last_value_in_any_version_of_its_schema() {
 fn a_filter_says_that_it_skipped_undecoded_records() {
     let (web, shell) = start();
     create(&web, "t", 1, json!({}));
-    register(&web, "shop.Order", ORDER);
-    send(&web, "t", json!([{"value": {"json": {"id": 7, "price": 1}, "subject": "shop.Order"}}]));
+    register(&web, "orders", ORDER);
+    send(&web, "t", json!([{"value": {"json": {"id": 7, "price": 1}, "subject": "orders"}}]));
     for (query, count, warns) in [
         ("filter=value.id==7", 0, true),
         ("filter=value.id==7&value_as=schema", 1, false),
@@ -219,6 +219,39 @@ fn a_filter_says_that_it_skipped_undecoded_records() {
     let search = "ottla consume t --until end --filter value.id==7";
     shell.check(search, "Warning: the filter skipped records [..] add --value-as schema.");
     shell.check(&format!("{search} --value-as schema"), r#"{"id":7,"price":1.0}"#);
+}
+
+#[test]
+fn a_filter_finds_the_same_times_and_long_numbers_everywhere() {
+    let (web, shell) = start();
+    create(&web, "t", 1, json!({}));
+    // The subject is named for the record.
+    let at = r#"{"name":"at","type":{"type":"long","logicalType":"timestamp-millis"}}"#;
+    register(&web, "shop.Visit", &format!(r#"{{"type":"record","name":"shop.Visit","fields":[{at}]}}"#));
+    let visit =
+        |at: &str| json!({"json": {"at": format!("2026-12-01T12:00:{at}Z")}, "subject": "shop.Visit"});
+    let card = |number: &str| json!(format!(r#"{{"c":{number}}}"#));
+    let cards =
+        ["89490200001234567891", "89490200001234567892"].map(|it| [card(it), card(&format!(r#""{it}""#))]);
+    let values = ["04.999", "05", "05.001"].map(visit).into_iter().chain(cards.into_iter().flatten());
+    send(&web, "t", values.map(|it| json!({ "value": it })).collect());
+    for (filter, offsets) in [
+        ("value.at >= '2026-12-01T13:00:05+01:00'", [1, 2]),
+        ("value.at <= '2026-12-01T12:00:05Z'", [0, 1]),
+        ("value.c == 89490200001234567891", [3, 4]),
+        ("value.c > 89490200001234567891", [5, 6]),
+    ] {
+        let escaped = String::from_iter(filter.bytes().map(|it| format!("%{it:02x}")));
+        let found = read(&web, "t", &format!("order=oldest&filter={escaped}")).0;
+        assert_eq!(column(&found, "/offset"), json!(offsets), "{filter}");
+        let command = format!(r#"ottla consume t --until end -f '%o\n' --filter "{filter}""#);
+        shell.check(&command, &format!("{}\n{}", offsets[0], offsets[1]));
+    }
+
+    // These bytes only start like the schema's id.
+    send(&web, "t", json!([{"value": "\0\0\0\0\x01abc"}]));
+    assert_eq!(read(&web, "t", "limit=1").0[0]["value"], json!({"size": 8, "text": "\0\0\0\0\x01abc"}));
+    shell.check(r"ottla consume t --from 7 --until end | tr -d '\000\001'", "abc");
 }
 
 fn start() -> (Web, Shell) {

@@ -7,7 +7,11 @@ use ottla_client::{Admin, consumer::Record};
 use ottla_schema::{Framed, Part, ProtobufChoice, Registry};
 use ottla_search::{Encoding, Key, export::Decoded};
 
-use super::{Flags, schemas::BrokerSchemas, template::Template};
+use super::{
+    Flags,
+    schemas::{BrokerSchemas, Trust},
+    template::Template,
+};
 use crate::{
     context::Context,
     failure::{Failure, Result},
@@ -141,13 +145,17 @@ impl<'a> Decoder<'a> {
         }
         let Some(schemas) = &mut self.of_broker else { return Ok(Ok(None)) };
         let topic = self.viewed.as_ref().unwrap_or(record.topic());
-        if !is_demanded && (self.keeps_bytes || !schemas.knows(topic, part, framed.name)) {
-            return Ok(Ok(None));
-        }
+        let trust = match (is_demanded, self.keeps_bytes) {
+            (true, _) => Some(Trust::Certain),
+            (false, true) => None,
+            (false, false) => schemas.trust(topic, part, framed.name),
+        };
+        let Some(trust) = trust else { return Ok(Ok(None)) };
         let hint = |failure: Failure| {
             failure.hint(format!("--{}-as raw reads the records without their schema.", part.name()))
         };
-        Ok(schemas.decode(framed, &self.protobuf_as).map_err(hint)?.map(Some))
+        let decoded = schemas.decode(framed, &self.protobuf_as).map_err(hint)?;
+        Ok(if trust == Trust::Guess { Ok(decoded.ok()) } else { decoded.map(Some) })
     }
 
     /// Warns once of each kind of ambiguity.

@@ -1,10 +1,11 @@
 //! Finds the schemas of records in the broker's own registry.
 //!
 //! Binary data often looks as if it had an id, and an id may come from another registry. So an id counts only if one of the topic's
-//! subjects has it. Those ids are listed once, and again when a record has another one.
+//! subjects has it. Those ids are listed once, and again when a record has another one. The id of a subject that is named for its
+//! record counts too, but only if the bytes fit the schema.
 
 use std::{
-    collections::{HashMap, HashSet},
+    collections::HashMap,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -39,11 +40,19 @@ pub struct BrokerSchemas {
     cache_bytes: usize,
 }
 
+/// How sure it is that the schema which a record names is one of this registry.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Trust {
+    Certain,
+    /// Bytes that do not fit the schema are no error.
+    Guess,
+}
+
 #[derive(Default)]
 struct TopicIds {
     /// The subjects as they were when their ids were listed.
     subjects: Vec<Summary>,
-    known: HashSet<SchemaName>,
+    known: HashMap<SchemaName, Trust>,
     misses: Vec<(SchemaName, Instant)>,
 }
 
@@ -75,18 +84,7 @@ impl BrokerSchemas {
     /// Decodes with a schema of any subject. The inner error is about this record.
     pub fn decode(&mut self, framed: Framed<'_>, choice: &ProtobufChoice) -> Result<Result<Decoded, String>> {
         let name = framed.name;
-        if !self.definitions.contains_key(&name) {
-            let definition = match self.registry.find::<Schema>(&name.path())? {
-                Some(schema) => registry::definition(&self.registry, &schema)?,
-                None => Err("the broker's registry does not have it".into()),
-            };
-            if self.cache_bytes > CACHE_BYTES_MAX {
-                (self.definitions, self.cache_bytes) = Default::default();
-            }
-            self.cache_bytes += ENTRY_BYTES + definition.as_ref().map_or(0, Definition::memory);
-            self.definitions.insert(name, definition);
-        }
-        let definition = self.definitions[&name].as_ref().map_err(Clone::clone);
+        let definition = self.definition(name)?.as_ref().map_err(Clone::clone);
         let decoded = definition.and_then(|it| it.decode_as(&framed.payload(), choice, usize::MAX));
         Ok(decoded.map_err(|why| format!("cannot decode the record with schema {name}: {why}")))
     }
@@ -102,26 +100,31 @@ impl BrokerSchemas {
         }
     }
 
-    /// Whether the schema that a record names is one of this registry.
-    pub fn knows(&mut self, topic: &Arc<str>, part: Part, name: SchemaName) -> bool {
+    /// `None` unless the schema that a record names seems to be one of this registry.
+    pub fn trust(&mut self, topic: &Arc<str>, part: Part, name: SchemaName) -> Option<Trust> {
         if self.exists == Some(false) {
-            return false;
+            return None;
         }
         let ids = self.topics.entry((topic.clone(), part)).or_default();
-        if ids.known.contains(&name) {
-            return true;
+        if let Some(trust) = ids.known.get(&name) {
+            return Some(*trust);
         }
         let now = Instant::now();
         if !ids.may_ask(name, now) || self.failed_at.is_some_and(|at| now - at < MISS_LIFETIME) {
-            return false;
+            return None;
         }
         let asked = match name {
-            SchemaName::Id(_) => ids.list(&self.registry, topic, part),
+            SchemaName::Id(_) => match ids.list(&self.registry, topic, part) {
+                Ok(()) if !ids.known.contains_key(&name) => {
+                    self.is_named_for_record(part, name).map(|it| it.then_some(Trust::Guess))
+                }
+                listed => listed.map(|()| None),
+            },
             // A GUID means the same schema in all registries.
-            SchemaName::Guid(_) => {
-                self.registry.get::<Schema>(&name.path()).map(|_| ids.known.extend([name]))
-            }
+            SchemaName::Guid(_) => self.registry.get::<Schema>(&name.path()).map(|_| Some(Trust::Certain)),
         };
+        let ids = self.topics.entry((topic.clone(), part)).or_default();
+        let asked = asked.map(|trust| ids.known.extend(trust.map(|it| (name, it))));
         match asked {
             Ok(()) | Err(Refusal::Answered { status: ..500, .. }) => self.exists = Some(true),
             Err(Refusal::NoRegistry) => self.exists = Some(false),
@@ -135,9 +138,36 @@ impl BrokerSchemas {
                 self.failed_at = Some(Instant::now());
             }
         }
-        let is_known = ids.known.contains(&name);
-        ids.misses.extend((!is_known).then_some((name, now)));
-        is_known
+        let trust = ids.known.get(&name).copied();
+        ids.misses.extend(trust.is_none().then_some((name, now)));
+        trust
+    }
+
+    fn is_named_for_record(&mut self, part: Part, name: SchemaName) -> Result<bool, Refusal> {
+        let mut subjects: Vec<String> =
+            self.registry.list(&format!("{}/subjects?deleted=true", name.path()))?;
+        subjects.retain(|it| part.may_have_record_subject(it));
+        if subjects.is_empty() {
+            return Ok(false);
+        }
+        let definition = self.definition(name).map_err(Refusal::Failed)?;
+        Ok(definition.as_ref().is_ok_and(|it| subjects.iter().any(|subject| it.has_record(subject))))
+    }
+
+    /// The inner error is about this schema.
+    fn definition(&mut self, name: SchemaName) -> Result<&Result<Definition, String>> {
+        if !self.definitions.contains_key(&name) {
+            let definition = match self.registry.find::<Schema>(&name.path())? {
+                Some(schema) => registry::definition(&self.registry, &schema)?,
+                None => Err("the broker's registry does not have it".into()),
+            };
+            if self.cache_bytes > CACHE_BYTES_MAX {
+                (self.definitions, self.cache_bytes) = Default::default();
+            }
+            self.cache_bytes += ENTRY_BYTES + definition.as_ref().map_or(0, Definition::memory);
+            self.definitions.insert(name, definition);
+        }
+        Ok(&self.definitions[&name])
     }
 }
 
@@ -157,8 +187,12 @@ impl TopicIds {
         for Summary { subject, .. } in subjects.iter().filter(|it| !self.subjects.contains(it)) {
             let versions: Vec<Listed> =
                 registry.list(&format!("/schemas?deleted=true&subjectPrefix={}", path_segment(subject)))?;
-            self.known
-                .extend(versions.iter().filter(|it| it.subject == *subject).map(|it| SchemaName::Id(it.id)));
+            self.known.extend(
+                versions
+                    .iter()
+                    .filter(|it| it.subject == *subject)
+                    .map(|it| (SchemaName::Id(it.id), Trust::Certain)),
+            );
         }
         self.subjects = subjects;
         Ok(())

@@ -8,7 +8,7 @@ use ottla_records::Record;
 use ottla_schema::{Framed, Part, ProtobufChoice, SchemaName};
 use ottla_search::{Encoding, Host, Scope};
 
-use super::own_schemas::OwnSchemas;
+use super::own_schemas::{OwnId, OwnSchemas};
 use crate::{
     memory::{reserve, try_reserve},
     reply::Error,
@@ -164,7 +164,7 @@ impl Decoder {
         framed: Framed<'_>,
         is_demanded: bool,
     ) -> Option<Result<Decoded, String>> {
-        let Some(id) = self.own.id(part, framed.name, is_demanded) else {
+        let Some(OwnId { id, is_guess }) = self.own.id(part, framed.name, is_demanded) else {
             return is_demanded
                 .then(|| Err(format!("the registry has no schema {} that this user may read", framed.name)));
         };
@@ -178,12 +178,13 @@ impl Decoder {
             }
             error.to_string()
         });
-        Some(definition.and_then(|it| {
+        let decoded = definition.and_then(|it| {
             let decoded = it.decode_as(&framed.payload(), &self.protobuf_as, self.schemas.json_bytes_max);
             let decoded =
                 decoded.map_err(|why| format!("cannot decode the record with schema {id}: {why}"))?;
             Ok(self.accept(decoded, SchemaName::Id(id), true))
-        }))
+        });
+        Some(decoded).filter(|it| it.is_ok() || !is_guess)
     }
 
     fn with_other_registry(&mut self, framed: Framed<'_>) -> Option<Result<Decoded, String>> {

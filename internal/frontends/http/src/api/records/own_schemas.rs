@@ -15,13 +15,21 @@ use crate::request::Request;
 /// The most names and failures that a search remembers.
 const ENTRIES_MAX: usize = 256;
 
+/// A schema that a record may be decoded with.
+#[derive(Clone, Copy)]
+pub(super) struct OwnId {
+    pub(super) id: i32,
+    /// Whether its subject is only named for its record, and not for the topic. Bytes that do not fit it are then no error.
+    pub(super) is_guess: bool,
+}
+
 /// The registry as one search sees it. It remembers answers only during a step, because schemas and permissions change.
 pub(super) struct OwnSchemas {
     registry: Arc<Registry>,
     user: Arc<RegistryUser>,
     /// The topic that producers have written to.
     topic: String,
-    ids: HashMap<(Part, SchemaName), Option<i32>>,
+    ids: HashMap<(Part, SchemaName), Option<OwnId>>,
     failures: HashMap<i32, Error>,
     /// The last schema of keys and of values. The registry's cache may be too small for them.
     last: [Option<(i32, Arc<Definition>)>; 2],
@@ -52,8 +60,9 @@ impl OwnSchemas {
         (self.ids, self.failures, self.last, self.has_caught_up) = Default::default();
     }
 
-    /// The id of a schema that the user may read. Without `in_any_subject`, an id needs one of the topic's subjects.
-    pub(super) fn id(&mut self, part: Part, name: SchemaName, in_any_subject: bool) -> Option<i32> {
+    /// The id of a schema that the user may read. Without `in_any_subject`, an id needs one of the topic's subjects, or one
+    /// that is named for its record.
+    pub(super) fn id(&mut self, part: Part, name: SchemaName, in_any_subject: bool) -> Option<OwnId> {
         if let Some(id) = self.ids.get(&(part, name)) {
             return *id;
         }
@@ -87,14 +96,26 @@ impl OwnSchemas {
         loaded
     }
 
-    fn find(&self, part: Part, name: SchemaName, in_any_subject: bool) -> Option<i32> {
+    fn find(&mut self, part: Part, name: SchemaName, in_any_subject: bool) -> Option<OwnId> {
         let may_read = |id: &i32| self.registry.may_read(&*self.user, *id);
-        match name {
+        let (id, is_guess) = match name {
             SchemaName::Id(id) => {
-                Some(id).filter(|id| may_read(id) && (in_any_subject || self.is_of_topic(part, *id)))
+                (Some(id).filter(may_read)?, !in_any_subject && !self.is_of_topic(part, id))
             }
-            SchemaName::Guid(guid) => self.registry.ids_of(Digest(guid)).into_iter().find(may_read),
-        }
+            SchemaName::Guid(guid) => (self.registry.ids_of(Digest(guid)).into_iter().find(may_read)?, false),
+        };
+        (!is_guess || self.is_named_for_record(part, id)).then_some(OwnId { id, is_guess })
+    }
+
+    /// Also true if the schema cannot be loaded for now, so that the search reports that.
+    fn is_named_for_record(&mut self, part: Part, id: i32) -> bool {
+        let mut subjects = readable_subjects(&self.registry, &*self.user, id);
+        subjects.retain(|it| part.may_have_record_subject(it));
+        !subjects.is_empty()
+            && match self.definition(part, id) {
+                Ok(definition) => subjects.iter().any(|it| definition.has_record(it)),
+                Err(error) => error.is_temporary(),
+            }
     }
 
     fn is_of_topic(&self, part: Part, id: i32) -> bool {
