@@ -7,13 +7,14 @@
 use std::io::{self, Write};
 
 use base64::{display::Base64Display, prelude::BASE64_STANDARD};
+use jiff::Timestamp;
 use ottla_text::amounts::counted;
 use serde::Serialize;
 
 use crate::{Headers, JsonHash, Record};
 
 /// The first line of a CSV file. Its byte-order mark tells spreadsheets that the file is UTF-8.
-pub const CSV_HEAD: &str = "\u{feff}partition,offset,timestamp,key,value,headers\r\n";
+pub const CSV_HEAD: &str = "\u{feff}partition,offset,timestamp,key,value,headers,time\r\n";
 
 /// The start of the error in the last line of a file that lacks records.
 pub const INCOMPLETE: &str = "the file is incomplete";
@@ -71,7 +72,12 @@ pub fn csv<'a>(
     let mut cell = Cell::new(out);
     write_headers(&mut cell, record.headers.clone())?;
     is_guarded |= cell.is_guarded;
-    out.write_all(b"\"\r\n").map(|()| is_guarded)
+    out.write_all(b"\",")?;
+    // A record without a timestamp has -1.
+    if let (0.., Ok(time)) = (record.timestamp, Timestamp::from_millisecond(record.timestamp)) {
+        write!(out, "{time:.3}")?;
+    }
+    out.write_all(b"\r\n").map(|()| is_guarded)
 }
 
 /// Writes a text in quotes. Returns whether it has added apostrophes.

@@ -1,6 +1,6 @@
 //! Reading, searching and following.
 
-use std::{collections::BTreeSet, net::TcpListener};
+use std::{collections::BTreeSet, fs, net::TcpListener};
 
 use ottla_protocol::{
     ErrorCode, Records,
@@ -335,20 +335,22 @@ fn a_late_timestamp_hides_no_earlier_one() {
 }
 
 #[test]
-fn a_search_that_skips_later_segments_says_so_and_a_download_skips_none() {
+fn a_search_finds_an_old_timestamp_behind_later_segments() {
     let web = Web::start(&[]);
     create(&web, "t", 1, json!({"retention.ms": -1, "segment.bytes": "1MiB"}));
     append(&web, 0, BatchBuilder::new(), None, &[1]);
-    assert!(read(&web, "t", "time=5").1["warning"].is_null());
     let mut times = (10..).step_by(10);
     assert!(eventually(|| {
         let mut batch = BatchBuilder::new();
         let timestamp = TimestampMs(times.next().unwrap());
         batch.push(&NewRecord { timestamp, value: Some(&vec![0; 900_000]), ..Default::default() }).unwrap();
         append(&web, 0, batch, None, &[]);
-        read(&web, "t", "time=5").1["warning"].as_str().is_some_and(|it| it.contains("far out of order"))
+        let files = fs::read_dir(web.dir.path().join("ottla-data/logs/1")).into_iter().flatten().flatten();
+        files.filter(|it| it.path().extension().is_some_and(|it| it == "log")).count() > 4
     }));
     append(&web, 0, BatchBuilder::new(), None, &[times.next().unwrap(), 2]);
+    let (found, end) = read(&web, "t", "time=5");
+    assert_eq!((column(&found, "/time"), &end["warning"]), (json!([2, 1]), &Value::Null));
     let file = super::search::text(&web, "t/records?time=5&order=newest&format=jsonl");
     let lines = Value::from_iter(file.lines().map(|it| it.parse::<Value>().unwrap()));
     assert_eq!(column(&lines, "/value"), json!(["2", "1"]));

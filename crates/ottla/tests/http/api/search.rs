@@ -105,30 +105,31 @@ fn a_download_has_only_records_unless_it_is_not_exact() {
     let fields = ["topic", "key", "value", "value_base64"].map(|it| &lines[2][it]);
     assert_eq!(json!(fields), json!(["t", "\0\0\0\u{7}", "81a6616d6f756e7409", "gaZhbW91bnQJ"]));
 
-    let time = &lines[1]["timestamp"];
+    let time = lines[1]["timestamp"].as_i64().unwrap();
     let value = r#"{""name"": ""Meyer"", ""status"": ""FAILED"", ""amount"": 7}"#;
     let expected = format!(
-        "\u{feff}partition,offset,timestamp,key,value,headers\r\n0,1,{time},\"'=b\",\"{value}\",\"[]\"\r\n"
+        "\u{feff}partition,offset,timestamp,key,value,headers,time\r\n0,1,{time},\"'=b\",\"{value}\",\"[]\","
     );
     let file = text(&web, "t/records?format=csv&text=meyer");
-    let warning = file.strip_prefix(&expected).unwrap();
+    let (date, warning) = file.strip_prefix(&expected).unwrap().split_once("\r\n").unwrap();
+    assert!(date.ends_with(&format!(":{:02}.{:03}Z", time / 1000 % 60, time % 1000)), "{date}");
     assert!(warning.contains("in 1 record, first at offset 1 of partition 0"), "{warning}");
 }
 
 #[test]
-fn the_last_value_of_a_key_needs_only_its_partition() {
+fn the_last_value_of_a_key_can_be_in_any_partition() {
     let web = Web::start(&[]);
     create(&web, "t", 100, json!({"retention.ms": -1}));
     // Java's client sends this key to partition 66, and librdkafka to 69.
     let record =
         |partition: i32, key: &str, value: &str| json!({"partition": partition, "key": key, "value": value});
-    send(&web, "t", json!([record(69, "foobar", "by librdkafka"), record(3, "foobar", "elsewhere")]));
+    send(&web, "t", json!([record(3, "foobar", "elsewhere"), record(69, "foobar", "by librdkafka")]));
     let last = |query: &str| {
         let mut lines = results(&web, &format!("t/last?{query}"));
         let end = lines.pop().unwrap();
         json!([column(&lines.into(), "/value/text"), end["records"], end["reason"]])
     };
-    assert_eq!(last("key=foobar"), json!([["by librdkafka"], 1, "complete"]));
+    assert_eq!(last("key=foobar")[0], json!(["by librdkafka"]));
     let later = |partition, value| {
         let now = || UNIX_EPOCH.elapsed().unwrap().as_millis();
         let before = now();
@@ -144,7 +145,8 @@ fn the_last_value_of_a_key_needs_only_its_partition() {
     assert_eq!(last("key=foobar")[0], json!(["by sarama"]));
     assert_eq!(last("key=foobar&partition=3"), json!([["elsewhere"], 1, "complete"]));
     assert_eq!(last("key=foobar&partition=4"), json!([[], 0, "complete"]));
-    assert_eq!(results(&web, "t/last?key=foobar")[1]["partitions"], json!([66, 69, 76]));
+    later(5, "by hand");
+    assert_eq!(last("key=foobar")[0], json!(["by hand"]));
 }
 
 #[test]
@@ -157,15 +159,11 @@ fn keys_are_found_after_their_topic_has_grown() {
     write(20, "old");
     assert_eq!(web.call("PATCH", "/api/v1/topics/t", &json!({"partitions": 7})).0, 200);
     write(5, "new");
-    let mut warned = Vec::new();
     for key in 0..20 {
         let found = results(&web, &format!("t/last?key={key}"));
         assert_eq!(found[0]["value"]["text"], if key < 5 { "new" } else { "old" }, "{key}");
-        if found[1]["warning"].as_str().is_some_and(|it| it.contains("this value is outdated")) {
-            warned.push(key);
-        }
+        assert_eq!(found[1]["warning"], Value::Null);
     }
-    assert!(warned.first().is_some_and(|key| *key >= 5), "{warned:?}");
     let end = &results(&web, "t/last?key=missing")[0];
     assert_eq!(json!([end["reason"], end["partitions"].as_array().unwrap().len()]), json!(["complete", 7]));
 }

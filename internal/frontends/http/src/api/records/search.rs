@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use ottla_budget::Reservation;
 use ottla_engine::{Broker, Topic, topics::read::Isolation};
 use ottla_monitor::known_bounds;
-use ottla_records::{BatchHeader, Offset, TimestampMs};
+use ottla_records::{BatchHeader, TimestampMs};
 use ottla_storage::TimeQuery;
 use serde_json::{Value, json};
 use tokio::{runtime::Handle, time::Instant};
@@ -86,8 +86,6 @@ pub(super) struct Search {
     renewals: u8,
     /// Whether compaction may have moved keys to offsets that it does not read.
     may_lack_keys: bool,
-    /// Whether it has left out [later segments](start_of_later_segments).
-    skips_segments: bool,
     step_size: StepSize,
     /// For `scans`, `selected` and `judge`.
     held: Option<Reservation>,
@@ -120,8 +118,8 @@ impl Search {
                 // The cursor keeps the start, so that a later search can read this partition.
                 let start = match &options.start {
                     Start::Offsets(starts) => starts.get(at).map_or(0, |it| 0.max(*it)),
-                    Start::Time(_) if !options.newest_first => 0,
-                    Start::Time(_) | Start::End => i64::MAX,
+                    Start::Time if !options.newest_first => 0,
+                    Start::Time | Start::End => i64::MAX,
                 };
                 scans.push(Scan::new(partition, start..start));
                 continue;
@@ -139,12 +137,12 @@ impl Search {
                         }
                         starting_at(starts.get(at).copied().unwrap_or(0), &all, &options)
                     }
-                    Start::Time(_) => all,
+                    Start::Time => all,
                 },
             ));
         }
-        let seeks = options.earliest.is_some() || time_to_skip_to(&options).is_some();
-        let time_lookups = if seeks { scans.len() } else { 0 };
+        // A log knows only the greatest timestamp of each segment. So it can skip records that are too early, but not too late.
+        let time_lookups = if options.earliest.is_some() { scans.len() } else { 0 };
         let broker = searches.broker.clone();
         let large = searches.large_lines.clone();
         let mut search = Self {
@@ -167,7 +165,6 @@ impl Search {
             guarded: None,
             renewals: 0,
             may_lack_keys: false,
-            skips_segments: false,
             held: None,
         };
         search.ends = search.ends_now(topic);
@@ -178,25 +175,6 @@ impl Search {
     /// Whether the client has yet to take some of its lines.
     pub(super) fn has_unsent_lines(&self) -> bool {
         Arc::strong_count(&self.line_memory) > 1
-    }
-
-    /// The partitions that remain for a lookup whose candidates lack the key. The topic may have grown since the key was written,
-    /// or its producer may choose partitions itself.
-    pub(super) fn other_partitions(&self, topic: &Topic) -> Option<Vec<usize>> {
-        let candidates = self.options.candidates.as_ref().filter(|_| self.sent == 0)?;
-        let others = (0..topic.partitions.len()).filter(|it| !candidates.contains(it));
-        (self.scans.len() == candidates.len()).then(|| Vec::from_iter(others)).filter(|it| !it.is_empty())
-    }
-
-    /// Adds the [other partitions](Self::other_partitions).
-    pub(super) fn add_partitions(&mut self, topic: &Topic, partitions: Vec<usize>) -> Result<(), Error> {
-        for partition in partitions {
-            let all = readable(topic, partition, &self.options).ok_or_else(moving)?;
-            self.offsets += all.end - all.start;
-            self.scans.push(Scan::new(partition, all));
-        }
-        self.count_hidden(topic);
-        Ok(())
     }
 
     /// Searches for a moment, and returns the lines of the next records. This blocks. After the outer error, the previous
@@ -289,7 +267,7 @@ impl Search {
         let unsent = self.scans.iter().map(|it| it.unsent(newest_first));
         let left: i64 = unsent.clone().map(|it| it.end - it.start).sum();
         let starts = Vec::from_iter(unsent.map(|it| if newest_first { it.end } else { it.start }));
-        let has_started = self.time_lookups == 0 || !matches!(self.options.start, Start::Time(_));
+        let has_started = self.time_lookups == 0 || !matches!(self.options.start, Start::Time);
         let mut line = json!({
             "type": "progress",
             "records": self.scans.iter().map(|it| it.passed().records).sum::<u64>(),
@@ -314,10 +292,7 @@ impl Search {
         const LARGER: &str = "because they need a larger memory.budget";
         let (hidden, partition) = self.hidden;
         let unparsed = self.scans.iter().map(|it| it.passed().unparsed).sum();
-        let has_other_partitions =
-            self.options.candidates.as_ref().is_some_and(|it| self.scans.len() > it.len());
         let warnings = [
-            (has_other_partitions && self.sent > 0).then(|| ottla_search::STRAY_KEY_WARNING.into()),
             self.options.warning.clone(),
             // A search that follows gets those records as soon as the transaction ends.
             (hidden > 0 && !self.options.follows).then(|| {
@@ -339,10 +314,6 @@ impl Search {
                     false => "compaction replaces records faster than they are read",
                 };
                 format!("{cause}, so some keys may be missing")
-            }),
-            self.skips_segments.then(|| {
-                "the search skips the segments that seem later than the time, so it misses records whose timestamps are far out of \
-                 order; a filter on timestamp, or a download, reads all segments".into()
             }),
             self.missed.too_large.as_ref().map(|it| format!("some records were skipped, the first in {it}")),
             (unparsed > 0).then(|| ottla_search::unparsed_warning(unparsed)),
@@ -390,30 +361,20 @@ impl Search {
         }
     }
 
-    /// Looks up the times in each partition. Returns whether that is complete.
+    /// Looks up the earliest time in each partition. Returns whether that is complete.
     fn seek(&mut self, topic: &Topic, deadline: Instant) -> Result<bool, Error> {
+        let Some(time) = self.options.earliest else { return Ok(true) };
         while self.time_lookups > 0 && Instant::now() < deadline {
             let first = self.time_lookups.saturating_sub(self.reads_at_once);
-            let options = &self.options;
             let seek = async |scan: &mut Scan| {
-                let mut rest = scan.rest.clone();
-                if let Some(time) = time_to_skip_to(options) {
-                    let segments = topic.partitions[scan.partition].clone().segments().await?;
-                    rest = starting_at(start_of_later_segments(&segments, time), &rest, options);
-                }
-                if let Some(time) = options.earliest {
-                    rest.start =
-                        first_since(topic, scan.partition, time).await?.max(rest.start).min(rest.end);
-                }
-                let skips = rest.end < scan.rest.end;
-                scan.rest = rest;
-                Ok::<_, Error>(skips)
+                let start = first_since(topic, scan.partition, time).await?;
+                scan.rest.start = start.max(scan.rest.start).min(scan.rest.end);
+                Ok::<_, Error>(())
             };
             // The range of a partition that is left out is empty.
             let scans = self.scans[first..self.time_lookups].iter_mut().filter(|it| !it.rest.is_empty());
             let outcomes = Handle::current().block_on(join_all(scans.map(&seek)));
-            self.skips_segments |= outcomes.iter().any(|it| matches!(it, Ok(true)));
-            outcomes.into_iter().try_for_each(|it| it.map(drop))?;
+            outcomes.into_iter().collect::<Result<(), _>>()?;
             self.time_lookups = first;
         }
         Ok(self.time_lookups == 0)
@@ -559,18 +520,19 @@ impl Search {
         Ok(())
     }
 
-    /// Another candidate that may still have a newer record of the key than this one has found. The merge can overlook it if
-    /// timestamps are out of order.
-    fn rival(&self, topic: &Topic, at: usize) -> Result<Option<usize>, Error> {
-        let is_lookup = self.options.candidates.is_some() && self.sent == 0;
+    /// Another partition that may still have a record of the key that is not older than this one's. The merge can overlook it if
+    /// timestamps are out of order. The partitions that it passes drop their older offsets.
+    fn rival(&mut self, topic: &Topic, at: usize) -> Result<Option<usize>, Error> {
+        let is_lookup = self.options.is_lookup && self.sent == 0;
         let Some(hit) = self.scans[at].hits.front().filter(|_| is_lookup) else { return Ok(None) };
-        let later = TimestampMs(hit.time.saturating_add(1).max(0));
-        for (at, scan) in self.scans.iter().enumerate() {
-            let is_open = scan.hits.is_empty() && !scan.rest.is_empty();
-            if is_open
-                && Handle::current().block_on(first_since(topic, scan.partition, later))? < scan.rest.end
-            {
-                return Ok(Some(at));
+        let since = TimestampMs(hit.time.max(0));
+        for (at, scan) in self.scans.iter_mut().enumerate() {
+            if scan.hits.is_empty() && !scan.rest.is_empty() {
+                let start = Handle::current().block_on(first_since(topic, scan.partition, since))?;
+                scan.rest.start = start.clamp(scan.rest.start, scan.rest.end);
+                if !scan.rest.is_empty() {
+                    return Ok(Some(at));
+                }
             }
         }
         Ok(None)
@@ -678,40 +640,8 @@ async fn first_since(topic: &Topic, partition: usize, time: TimestampMs) -> Resu
     Ok(found.await?.map_or(i64::MAX, |it| it.offset.0))
 }
 
-/// The time from which a search goes back. A file must be complete, so it skips no segments.
-fn time_to_skip_to(options: &Options) -> Option<TimestampMs> {
-    match options.start {
-        Start::Time(time) if options.newest_first && !options.format.is_file() => Some(time),
-        _ => None,
-    }
-}
-
-/// The start of the last segments that seem to have only records after this time, or else the greatest number.
-///
-/// A log knows only the greatest timestamp of each segment. So those must rise, and be too late in the two segments before as
-/// well: in the first, a single record may be the cause.
-fn start_of_later_segments(segments: &[(Offset, TimestampMs)], time: TimestampMs) -> i64 {
-    let rising = segments.chunk_by(|one, next| one.1 <= next.1).next_back().unwrap_or_default();
-    rising.iter().filter(|it| it.1 > time).nth(2).map_or(i64::MAX, |it| it.0.0)
-}
-
 /// The offsets that remain for a search that starts before this one.
 fn starting_at(offset: i64, all: &Range<i64>, options: &Options) -> Range<i64> {
     let offset = offset.max(all.start).min(all.end);
     if options.newest_first { all.start..offset } else { offset..all.end }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_segments_with_rising_times_are_skipped() {
-        let start = |times: &[i64]| {
-            let segments = times.iter().zip(0..).map(|(time, at)| (Offset(at), TimestampMs(*time)));
-            start_of_later_segments(&Vec::from_iter(segments), TimestampMs(15))
-        };
-        assert_eq!([start(&[10, 20, 30, 40, 50]), start(&[99, 10, 20, 30, 40])], [3, 4]);
-        assert_eq!([start(&[20, 30, 40, 10]), start(&[])], [i64::MAX; 2]);
-    }
 }
