@@ -101,7 +101,7 @@ scenario("a search starts at an offset or a time", async (user) => {
   await user.clicks("Search");
   await user.sees("Reached the end. Found 2 messages");
   assert.deepEqual(await user.texts("td:nth-child(3)"), ["3", "4"]);
-  await user.fills({ "Start at": "", From: "2200-01-01T00:00" });
+  await user.fills({ "Start at": "", From: "2200-01-01" });
   await user.clicks("Search", "Show all messages");
   await user.sees("Found 5 messages");
 });

@@ -67,3 +67,16 @@ scenario("a version warns of a risky change", async (user) => {
   await user.clicks("times");
   await user.sees("Order.at:");
 });
+
+scenario("soft-deleted versions are marked", async (user) => {
+  const { id } = await register("returns", order({ name: "reason", type: "string" }));
+  await register("returns", order({ name: "reason", type: "string", default: "" }));
+  await register("refunds", order({ name: "reason", type: "string" }));
+  await broker.api("../../registry/subjects/returns/versions/1", undefined, "DELETE");
+  await user.opens(`schemas?id=${id}`);
+  await user.sees("refunds 1 returns deleted 1");
+  await user.clicks("returns");
+  await user.sees("This version is soft-deleted");
+  await user.page.waitForSelector('option[value="1"]');
+  assert.deepEqual(await user.texts("label:first-child option"), ["Latest", "2", "1 (deleted)"]);
+});

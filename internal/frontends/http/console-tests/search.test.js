@@ -30,10 +30,13 @@ scenario("a search finds and marks what the page shows", async (user) => {
     Promise.all(links.map(async (it) => (await fetch(it.href)).text())),
   );
   assert.equal(JSON.parse(files[0] ?? "").value, value);
-  assert.match(files[1] ?? "", /^partition,offset,timestamp,key,value,headers\r\n0,20,\d+,"p1",.*\r\n$/);
+  assert.match(files[1] ?? "", /^partition,offset,timestamp,key,value,headers,time\r\n0,20,\d+,"p1",.*\r\n$/);
   await user.fills({ Filter: "status == 1" });
   await user.clicks("Search");
   await user.sees("write value.status");
+  await user.fills({ Filter: "value.customer == C-42" });
+  await user.clicks("Search");
+  await user.sees("a string needs single quotes, as in 'C-42'");
   user.expectedErrors(/400/);
 });
 
@@ -58,6 +61,19 @@ scenario("the last value of a key is decoded, and a topic is analysed", async (u
   await user.fills({ "Keys as": "int" });
   await user.sees("7 3 75.0 %");
   await user.inspects("analysis");
+});
+
+scenario("a key is sought with its spaces, and then without them", async (user) => {
+  await broker.topic("spaces", [
+    { key: "a ", value: "with a space" },
+    { key: "a", value: "another key" },
+    { key: "b", value: "without one" },
+  ]);
+  await user.opens("topics/spaces/messages?mode=last&text=a%20");
+  await user.sees("with a space");
+  await user.fills({ Find: "b " });
+  await user.clicks("Search");
+  await user.sees("without one");
 });
 
 scenario("a search says what an open transaction hides", async (user) => {

@@ -1,23 +1,12 @@
 // Deleting a topic's messages, searching between two times, and the smaller rules of a topic's page.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
+import { writeAt } from "./support/times.js";
 import { PATIENCE_MS, setUp } from "./support/user.js";
 
 const { broker, scenario } = setUp("durability=os");
 const HOUR_MS = 3_600_000;
 const NOON = Date.parse("2026-03-01T12:00:00Z");
-
-/**
- * Writes one batch whose values are the places of these times.
- * @param {string} topic
- * @param {number[]} times
- */
-async function writeAt(topic, times) {
-  const producer = broker.client("produce", topic, "--json");
-  producer.stdin.end(times.map((timestamp, at) => `${JSON.stringify({ value: `v${at}`, timestamp })}\n`).join(""));
-  assert.deepEqual(await once(producer, "exit"), [0, null]);
-}
 
 /** @param {string} topic */
 const write = (topic) => broker.api(`topics/${topic}/records`, { records: [{ value: "late" }] });
@@ -25,12 +14,12 @@ const write = (topic) => broker.api(`topics/${topic}/records`, { records: [{ val
 scenario("a shorter retention counts the messages, and asks again if there are more", async (user) => {
   await broker.topic("backfill");
   const ago = (/** @type {number[]} */ ...hours) => hours.map((it) => Date.now() - it * HOUR_MS);
-  await writeAt("backfill", ago(100, 50, 30, 0));
+  await writeAt(broker, "backfill", ago(100, 50, 30, 0));
   await user.opens("topics/backfill/settings?search=retention.ms");
   await user.clicks("Edit retention.ms");
   await user.fills({ Value: "1d" });
   await user.clicks("Save");
-  await user.sees("Topic backfill loses up to 3 of its 4 records. The broker starts to delete them at its next check");
+  await user.sees("Topic backfill loses up to 3 of its 4 records. They go at the broker's next check");
   await broker.api("groups/audit/offsets", { topic: "backfill", to: { offset: 1 } });
   await user.clicks("Delete these messages", "Save");
   await user.sees("Groups that have not read them: audit (2).");
@@ -92,9 +81,57 @@ scenario("a double click sends one message", async (user) => {
   );
 });
 
+scenario("Enter in a field sends nothing, and an untouched row is no header", async (user) => {
+  await broker.topic("drafts");
+  await user.opens("topics/drafts/produce");
+  await user.clicks("Add header");
+  await user.tabsTo("Key", "tea\n");
+  await user.tabsTo("Header name", "source\n");
+  await user.clicks("Add header");
+  await user.fills({ Value: "450" });
+  await user.tabsTo("Send");
+  await user.sees("at offset 0");
+  const stored = (await broker.messages("drafts")).map((it) => [it.value?.text, it.headers.map(({ name }) => name)]);
+  assert.deepEqual(stored, [["450", ["source"]]]);
+});
+
+scenario("a tombstone does not keep the partition of the message that it began as", async (user) => {
+  await broker.topic("people", [{ key: "alice", value: "Oslo", partition: 1 }], 2);
+  await user.opens("topics/people/produce?partition=1&offset=0");
+  await user.page.waitForFunction(() => document.querySelector("textarea")?.value === "Oslo");
+  const partition = () => user.page.$eval("input[name=partition]", (it) => it.value);
+  assert.equal(await partition(), "1");
+  await user.fills({ "Value as": "null" });
+  await user.sees("A tombstone has no value");
+  assert.equal(await partition(), "");
+});
+
+scenario("a message may have been sent if the answer is lost, but not if it is refused", async (user) => {
+  await broker.topic("doubts");
+  await user.opens("topics/doubts/produce");
+  await user.page.evaluate(() => {
+    const realFetch = window.fetch;
+    window.fetch = async (url, options) => {
+      const response = await realFetch(url, options);
+      if (options?.method === "POST" && response.ok) throw new TypeError("Failed to fetch");
+      return response;
+    };
+  });
+  await user.fills({ Value: "paid" });
+  await user.clicks("Send");
+  await user.sees("The broker does not answer. The message may have been sent.");
+  assert.equal((await broker.messages("doubts")).length, 1);
+  await user.fills({ "Value as": "schema" });
+  await user.clicks("Send");
+  await user.sees("doubts-value");
+  await user.sees("may have been sent", false);
+  user.expectedErrors(/status of 4/);
+});
+
 scenario("a search and its download keep between two times, and take the form as it is shown", async (user) => {
   await broker.api("topics", { name: "times", settings: { "retention.ms": -1 } });
   await writeAt(
+    broker,
     "times",
     [0, 2, 1, 3, 5, 4].map((hours) => NOON + hours * HOUR_MS + 500),
   );
@@ -107,7 +144,7 @@ scenario("a search and its download keep between two times, and take the form as
   await user.opens(`topics/times/messages?order=oldest&time=${NOON + 2 * HOUR_MS}`);
   await user.sees("Found 4 messages");
   assert.deepEqual(await downloaded(), ["v1", "v3", "v4", "v5"]);
-  await user.fills({ Order: "", To: "2026-03-01T17:00:00" });
+  await user.fills({ Order: "", To: "2026-03-01", "To time": "17:00:00" });
   await user.clicks("Search");
   await user.sees("Found 3 messages");
   assert.deepEqual(await offsets(), ["5", "3", "1"]);
@@ -120,7 +157,7 @@ scenario("a search and its download keep between two times, and take the form as
   await user.sees("Found 1 in");
 
   await user.clicks("Filter and decode");
-  await user.fills({ Find: "", From: "", Filter: "timestamp < '2026-03-01T14:30+01:00'" });
+  await user.fills({ Find: "", From: "", "From time": "", Filter: "timestamp < '2026-03-01T14:30+01:00'" });
   await user.clicks("Search");
   await user.sees("Found 2 in");
   assert.deepEqual(await offsets(), ["2", "0"]);
@@ -133,7 +170,7 @@ scenario("a search and its download keep between two times, and take the form as
 scenario("the forms refuse numbers and years that are too large", async (user) => {
   await broker.topic("large");
   await user.opens("topics/large");
-  await user.fills({ "Start at": "offset", Offset: "1e30", From: "20260-03-01T12:00" });
+  await user.fills({ "Start at": "offset", Offset: "1e30", From: "20260-03-01" });
   await user.page.waitForFunction(() => document.querySelectorAll("input:invalid").length === 2);
   await user.clicks("Partitions", "Add partitions");
   await user.fills({ "New total": "99999999999" });
@@ -145,6 +182,7 @@ scenario("a view offers no writes, and a deleted topic nothing at all", async (u
   await write("ledger");
   await user.opens("topics/ledger/messages?message=0/0");
   await user.sees("Send again");
+  await user.sees("Empty topic");
   for (const [route, text] of Object.entries({
     "messages?message=0/0": "Partition 0, offset 0",
     partitions: "First offset",
@@ -152,13 +190,12 @@ scenario("a view offers no writes, and a deleted topic nothing at all", async (u
   })) {
     await user.opens(`topics/journal/${route}`);
     await user.sees("Read-only view of");
-    await user.sees("Empty topic");
     await user.sees(text);
-    for (const action of ["Send", "Add partitions"]) await user.sees(action, false);
+    for (const action of ["Send", "Add partitions", "Empty topic"]) await user.sees(action, false);
   }
   await broker.api("topics/ledger", undefined, "DELETE");
   await user.sees("There is no topic");
-  for (const text of ["Empty topic", "Read-only view of"]) await user.sees(text, false);
+  await user.sees("Read-only view of", false);
   user.expectedErrors(/404/);
 });
 

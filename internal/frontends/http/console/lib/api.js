@@ -46,6 +46,17 @@ export async function call(method, url, body, signal) {
 }
 
 /**
+ * Gets a whole file. Browsers keep a large one on disk.
+ * @param {string} url
+ */
+export async function file(url) {
+  const response = await send(url, {});
+  return response.blob().catch(() => {
+    throw new Error("The download broke off, so nothing was saved.");
+  });
+}
+
+/**
  * Yields the lines of a search, as many at a time as have arrived.
  * @param {string} url
  * @param {Query} query

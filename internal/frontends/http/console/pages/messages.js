@@ -1,10 +1,12 @@
 // Searches and follows the messages of a topic. The search is part of the URL, so people can share it.
 
 import { path, withQuery } from "../lib/api.js";
+import { download } from "../lib/download.js";
 import { count, dateTime, plural, size } from "../lib/format.js";
 import { h, html, useLayoutEffect, useRef, useState } from "../lib/preact.js";
 import { go, useQueryState } from "../lib/route.js";
 import { MESSAGES_MAX, placeOf, useSearch } from "../lib/search.js";
+import { useAction } from "../widgets/form.js";
 import { Empty, problem } from "../widgets/page.js";
 import { Table } from "../widgets/table.js";
 import { MessageDialog, matchBadge, preview, transactionBadge } from "./message.js";
@@ -27,6 +29,8 @@ export function MessagesTab({ topic, query: { message: _, ...query } }) {
   const { url, wanted, reading, sought } = requestOf(topic.name, query);
   // A download takes the form as it is shown, even if the user has not searched with it.
   const [draft, setDraft] = useState(query);
+  const form = useRef(/** @type {HTMLFormElement | null} */ (null));
+  const saving = useDownload(form);
   const search = useSearch(url, wanted);
   const [opened, setOpened] = useQueryState("message", "");
   // An open message is an entry in the browser's history, unless a link has led to it.
@@ -43,6 +47,13 @@ export function MessagesTab({ topic, query: { message: _, ...query } }) {
   });
   const uncommitted = query.uncommitted === "true";
   const here = path`#/topics/${topic.name}/messages`;
+  // Pasted text often ends with a space. But a key can have one too, so the text is first sought as it is.
+  useLayoutEffect(() => {
+    const hasMissed = search.isRefused || (search.phase === "complete" && !search.found);
+    const trimmed = text?.trim();
+    if (isLast && hasMissed && trimmed && trimmed !== text)
+      location.replace(withQuery(here, { ...query, text: trimmed }));
+  }, [search.phase]);
   /** @param {RouteQuery} next */
   function onSearch(next) {
     if (withQuery(here, next) === withQuery(here, query)) search.restart();
@@ -92,9 +103,11 @@ export function MessagesTab({ topic, query: { message: _, ...query } }) {
   };
   const all = html` <a href=${withQuery(here, { ...query, uncommitted: true })}>Include them</a>`;
   return html`
-    ${h(SearchForm, { topic, query, onSearch, onEdit: setDraft })}
-    ${!search.isRefused && progress(search, query, status, rows.length > 0 && draft.mode !== "last" && !query.follow && downloads(topic.name, draft))}
+    ${h(SearchForm, { topic, query, form, onSearch, onEdit: setDraft })}
+    ${!search.isRefused && progress(search, query, status, rows.length > 0 && draft.mode !== "last" && !query.follow && downloads(topic.name, draft, saving))}
     ${problem(search.error)}
+    ${saving.busy && html`<p class="notice" role="status">Downloading… Keep this page open until the browser saves the file.</p>`}
+    ${problem(saving.error)}
     ${search.warning && html`<p class="notice warning" role="alert">Warning: ${search.warning}.${search.hidden && all}</p>`}
     ${rows.length > 0 && html`<${Table} layout=${layout} rows=${rows} />`}
     ${!rows.length && search.phase === "complete" && (filtered || topic.records === null ? empty : unfiltered)}
@@ -122,21 +135,41 @@ function requestOf(name, { text, mode, field, ...rest }) {
 }
 
 /**
+ * Downloads a file if the form passes its checks.
+ * @param {{current: HTMLFormElement | null}} form
+ */
+function useDownload(form) {
+  const wanted = useRef({ url: "", name: "" });
+  const { busy, error, run } = useAction(
+    () => form.current?.reportValidity() && download(wanted.current.url, wanted.current.name),
+  );
+  /** @param {typeof wanted.current} file */
+  const onClick = (file) => (/** @type {Event} */ event) => {
+    wanted.current = file;
+    run(event);
+  };
+  return { busy, error: error && `Download of ${wanted.current.name}: ${error}`, onClick };
+}
+
+/**
  * Links to all matches. A file has the oldest first, unless the search goes back from an offset.
  * Only a CSV file asks for warnings. JSON Lines keep the exact bytes, and an older `ottla produce` refuses the warning.
  * @param {string} name
  * @param {RouteQuery} search
+ * @param {ReturnType<typeof useDownload>} saving
  */
-function downloads(name, search) {
+function downloads(name, search, { busy, onClick }) {
   const { url, wanted: query } = requestOf(name, search);
   const order = query.order || (query.offset ? "newest" : "oldest");
   // The leader of this topic answers the request itself, and an older one refuses the parameter.
   const warnings = name !== "__consumer_offsets";
-  return Object.entries({ jsonl: "JSON Lines", csv: "CSV" }).map(
-    ([format, title]) => html`
-      <a class="button small" download="${name}.${format}" title="Download all matches as ${title}"
-        href=${withQuery(`api/v1/${url}`, { ...query, order, format, warnings: warnings && format === "csv" })}>↓ ${title}</a>`,
-  );
+  return Object.entries({ jsonl: "JSON Lines", csv: "CSV" }).map(([format, title]) => {
+    const parameters = { ...query, order, format, warnings: warnings && format === "csv" };
+    const file = { url: withQuery(url, parameters), name: `${name}.${format}` };
+    return html`
+      <a class="button small" download=${file.name} title="Download all matches as ${title}" href="api/v1/${file.url}"
+        aria-disabled=${busy} onClick=${onClick(file)}>↓ ${title}</a>`;
+  });
 }
 
 /**
@@ -182,9 +215,7 @@ const noMatch = (all) => html`
  */
 function noKey({ name, partitions }, searched, { text, key_as, value_as, protobuf_as }) {
   const elsewhere = html`
-    <p>
-      It is not in partition ${searched.join(" or ")}. If the topic has grown, or a producer chooses partitions itself, it may be in another.
-    </p>
+    <p>It is not in partition ${searched.join(" or ")}.</p>
     <a class="button" href=${withQuery(path`#/topics/${name}/messages`, { text, field: "key", key_as, value_as, protobuf_as })}>
       Search all partitions
     </a>`;

@@ -1,6 +1,6 @@
 // Sends a message. With a partition and an offset in the URL, the form starts as a copy of that message.
 
-import { call, path, readMessage, sentence } from "../lib/api.js";
+import { call, explain, path, readMessage, sentence } from "../lib/api.js";
 import { bytesOf, hex, hexToBase64, readable } from "../lib/data.js";
 import { refresh } from "../lib/poll.js";
 import { html, useLayoutEffect, useState } from "../lib/preact.js";
@@ -15,25 +15,36 @@ import { problem } from "../widgets/page.js";
 const BLANK = { format: "text", text: "" };
 const FORMATS = { text: "Text", hex: "Hex" };
 const PART_FORMATS = { ...FORMATS, schema: "JSON with a schema" };
+const MAY_BE_SENT = "The message may have been sent. Look for it under Messages before you send it again.";
 const UNCOMMITTED = "The original may belong to an open or aborted transaction. All consumers will see the copy.";
+/** Enter in a field presses the first button of its form, unless that is disabled. A sent message cannot be taken back. */
+const NO_IMPLICIT_SUBMIT = html`<input type="submit" disabled hidden />`;
 
 /**
  * The parts in `encoded` start as JSON with a schema.
  * @param {{topic: Topic, query: import("../lib/route.js").RouteQuery, encoded: string[]}} props
  */
 export function ProduceTab({ topic, query, encoded }) {
-  const { values, bind } = useFields({ partition: query.partition ?? "" });
+  const { values, bind, setValues } = useFields({ partition: query.partition ?? "" });
   const [key, setKey] = useDraft(encoded.includes("key"));
   const [value, setValue] = useDraft(encoded.includes("value"));
   const [headers, setHeaders] = useState(/** @type {HeaderDraft[]} */ ([]));
   const [sent, setSent] = useState(/** @type {Place | null} */ (null));
+  /**
+   * A tombstone must reach each partition with its key, and not only that of the copied message.
+   * @param {Draft} draft
+   */
+  function changeValue(draft) {
+    if (draft.format === "null" && values.partition === query.partition) setValues({ partition: "" });
+    setValue(draft);
+  }
 
   const uncommitted = query.uncommitted === "true";
   const copy = useAction(async () => {
     const place = { partition: Number(query.partition), offset: Number(query.offset), uncommitted };
     const message = await readMessage(topic.name, place);
     setKey(message.key ? draftOf(message.key) : BLANK);
-    setValue(draftOf(message.value, true));
+    changeValue(draftOf(message.value, true));
     setHeaders(message.headers.map((it) => ({ name: it.name, ...draftOf(it.value) })));
   });
   useLayoutEffect(() => {
@@ -46,11 +57,11 @@ export function ProduceTab({ topic, query, encoded }) {
       partition: values.partition ? Number(values.partition) : undefined,
       key: key.format !== "hex" && !key.text ? null : encode(key),
       value: encode(value),
-      headers: headers.map((it) => ({ name: it.name, value: encode(it) })),
+      headers: headers.filter(isFilledIn).map((it) => ({ name: it.name, value: encode(it) })),
     };
     // If the only record fails, the request fails with that record's error.
     /** @type {{offsets: [Place]}} */
-    const { offsets } = await call("POST", path`topics/${topic.name}/records`, { records: [record] });
+    const { offsets } = await call("POST", path`topics/${topic.name}/records`, { records: [record] }).catch(inDoubt);
     setSent(offsets[0]);
     refresh();
   });
@@ -71,9 +82,10 @@ export function ProduceTab({ topic, query, encoded }) {
   }
 
   if (copy.busy) return html`<p class="loading">Loading…</p>`;
-  const [bindKey, bindValue] = [binder(key, setKey), binder(value, setValue)];
+  const [bindKey, bindValue] = [binder(key, setKey), binder(value, changeValue)];
   return html`
     <form class="card stack produce" onSubmit=${send.run}>
+      ${NO_IMPLICIT_SUBMIT}
       ${problem(copy.error)}
       ${uncommitted && html`<p class="notice warning">${UNCOMMITTED}</p>`}
       <div class="row fields">
@@ -99,6 +111,19 @@ export function ProduceTab({ topic, query, encoded }) {
       </div>
       ${problem(sentence(send.error.replace("records[0]: ", "")))}
     </form>`;
+}
+
+/** @param {HeaderDraft} header */
+const isFilledIn = ({ name, text, format }) => Boolean(name || text) || format !== BLANK.format;
+
+/**
+ * Only a refusal proves that nothing was stored. Any other failure, also that of a proxy, may come after the write.
+ * @param {Error} error
+ * @returns {never}
+ */
+function inDoubt(error) {
+  if (Number(error.cause) < 500) throw error;
+  throw new Error(`${explain(error).replace(/\.?$/, ".")} ${MAY_BE_SENT}`);
 }
 
 /**

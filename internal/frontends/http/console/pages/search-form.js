@@ -6,6 +6,11 @@ import { select, TIME_BOUNDS, useFields } from "../widgets/form.js";
 
 /** @import { RouteQuery } from "../lib/route.js" */
 
+const DAY_MS = 86_400_000;
+const DAY_START = "00:00:00";
+const DAY_END = "23:59:59";
+const DATE_BOUNDS = { min: TIME_BOUNDS.min.slice(0, 10), max: TIME_BOUNDS.max.slice(0, 10) };
+
 const MODES = { "": "Text", regex: "Regular expression", last: "Last value of a key" };
 const PLACES = { "": "Everything", key: "Key", value: "Value", header: "Headers" };
 const CASES = { "": "Smart", sensitive: "Match", insensitive: "Ignore" };
@@ -25,15 +30,16 @@ export const ENCODINGS = {
 
 /**
  * `onEdit` gets the search that the form shows.
- * @param {{topic: Topic, query: RouteQuery} & Record<"onSearch" | "onEdit", (query: RouteQuery) => void>} props
+ * @param {{topic: Topic, query: RouteQuery, form: {current: HTMLFormElement | null}}
+ *   & Record<"onSearch" | "onEdit", (query: RouteQuery) => void>} props
  */
-export function SearchForm({ topic, query, onSearch, onEdit }) {
+export function SearchForm({ topic, query, form, onSearch, onEdit }) {
   const { values, bind, setValues } = useFields(fieldsOf(query));
   useLayoutEffect(() => setValues(fieldsOf(query)), [JSON.stringify(query)]);
-  const { order, start, offset, since, until, ...others } = values;
+  const { order, start, offset, since, since_time, until, until_time, ...others } = values;
   // Pasted text often ends with a space. A regular expression can still find one.
   const conditions = { ...others, text: values.mode ? values.text : values.text.trim() };
-  const times = { since: milliseconds(since, 0), until: milliseconds(until, 999) };
+  const times = { since: since && firstMs(since, since_time), until: until && lastMs(until, until_time) };
   const shown = { ...conditions, order, ...times, offset: start && offset && String(Number(offset)) };
   useLayoutEffect(() => onEdit(shown), [JSON.stringify(shown)]);
   const isLast = values.mode === "last";
@@ -50,8 +56,10 @@ export function SearchForm({ topic, query, onSearch, onEdit }) {
     ${select("Order", bind("order"), { "": "Newest first", oldest: "Oldest first" })}
     ${select("Start at", bind("start"), starts)}
     ${start === "offset" && html`<label>Offset<input type="number" min="0" max=${Number.MAX_SAFE_INTEGER} required ...${bind("offset")} /></label>`}
-    <label>From<input type="datetime-local" step="1" ...${TIME_BOUNDS} ...${bind("since")} /></label>
-    <label>To<input type="datetime-local" step="1" ...${TIME_BOUNDS} min=${since || TIME_BOUNDS.min} ...${bind("until")} /></label>`;
+    <label>From<input type="date" ...${DATE_BOUNDS} required=${Boolean(since_time)} ...${bind("since")} /></label>
+    <label>From time<input type="time" step="1" ...${bind("since_time")} /></label>
+    <label>To<input type="date" ...${DATE_BOUNDS} min=${since || DATE_BOUNDS.min} required=${Boolean(until_time)} ...${bind("until")} /></label>
+    <label>To time<input type="time" step="1" min=${since === until ? since_time : ""} ...${bind("until_time")} /></label>`;
   const filter = html`
     <label class="grow">
       Filter
@@ -67,7 +75,7 @@ export function SearchForm({ topic, query, onSearch, onEdit }) {
     </div>`;
   const follow = () => onSearch({ ...conditions, follow: "true" });
   return html`
-    <form class="search" role="search" onSubmit=${submit}>
+    <form class="search" role="search" ref=${form} onSubmit=${submit}>
       <div class="row fields">
         <label class="grow">
           Find
@@ -97,17 +105,38 @@ function fieldsOf(query) {
   const { text = "", mode = "", field = "", filter = "", key_as = "", value_as = "", protobuf_as = "", time } = query;
   const { partition = "", uncommitted = "", order = "", offset = "" } = query;
   // A link may have a `time`, at which the search starts.
-  const since = localTime(query.since ?? (order ? time : ""));
-  const until = localTime(query.until ?? (order ? "" : time));
+  const [since, since_time] = localTime(query.since ?? (order ? time : ""), DAY_START);
+  const [until, until_time] = localTime(query.until ?? (order ? "" : time), DAY_END);
   const conditions = { text, mode, field, case: query.case ?? "", filter, key_as, value_as, partition, uncommitted };
-  return { ...conditions, protobuf_as, order, offset, start: offset && "offset", since, until };
+  return { ...conditions, protobuf_as, order, offset, start: offset && "offset", since, since_time, until, until_time };
 }
 
-/** @param {string} [ms] */
-const localTime = (ms) => (ms ? dateTime(Number(ms)).slice(0, 19).replace(" ", "T") : "");
+/**
+ * The values of the fields for a date and its time.
+ * @param {string | undefined} ms
+ * @param {string} usual The time that an empty field stands for.
+ * @returns {[string, string]}
+ */
+function localTime(ms, usual) {
+  const [date = "", time = ""] = ms ? dateTime(Number(ms)).slice(0, 19).split(" ") : [];
+  return [date, time === usual ? "" : time];
+}
 
 /**
- * @param {string} local The value of a field, which has whole seconds.
- * @param {number} fraction
+ * The first millisecond that has this local date and time. Of a time that occurs twice, `Date.parse` takes the first.
+ * @param {string} date
+ * @param {string} time
  */
-const milliseconds = (local, fraction) => local && String(Date.parse(local) + fraction);
+const firstMs = (date, time) => String(Date.parse(`${date}T${time || DAY_START}`));
+
+/**
+ * The last millisecond that has this local date and time. When clocks go back, an hour occurs twice.
+ * @param {string} date
+ * @param {string} time
+ */
+function lastMs(date, time) {
+  const first = Date.parse(`${date}T${time || DAY_END}`) + 999;
+  const offset = (/** @type {number} */ ms) => new Date(ms).getTimezoneOffset() * 60_000;
+  const second = first + offset(first + DAY_MS) - offset(first);
+  return String(second > first && dateTime(second) === dateTime(first) ? second : first);
+}

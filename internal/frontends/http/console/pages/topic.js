@@ -59,7 +59,7 @@ export function TopicPage({ name, tab = "messages", query, broker }) {
   const encoded = broker?.schema_registry ? [] : parts;
   const policy = polled.data?.settings.find((it) => it.name === "cleanup.policy")?.value;
   const buttons = html`
-    ${policy?.includes("delete") && may("DELETE") && html`<button onClick=${empty}>Empty topic</button>`}
+    ${!viewed && policy?.includes("delete") && may("DELETE") && html`<button onClick=${empty}>Empty topic</button>`}
     ${!viewed && mayDelete && html`<button onClick=${remove}>Delete topic</button>`}`;
   const links = Object.entries(TABS)
     .filter(([it]) => it !== "produce" || (!viewed && may("WRITE")))

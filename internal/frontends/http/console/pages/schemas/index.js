@@ -13,11 +13,14 @@ import { SchemaText, SubjectPage, warningsOf } from "./subject.js";
 /**
  * @typedef {{subject: string, version: number, id: number, deleted: boolean, versions: number, schemaType: string,
  *   compatibilityLevel: string}} Summary
- * @typedef {{subject: string, version: number}} Use
+ * @typedef {{subject: string, version: number, deleted?: boolean}} Use
  */
 
 const PAGE_ROWS = 50;
 const SHOWN = { live: "Live", all: "With deleted" };
+
+/** @param {{deleted?: boolean}} item */
+const deletedBadge = ({ deleted }) => deleted && html`<span class="badge">deleted</span>`;
 
 /** @type {import("../../widgets/table.js").Layout<Summary>} */
 const SUBJECTS = {
@@ -27,7 +30,7 @@ const SUBJECTS = {
     {
       title: "Subject",
       kind: "name",
-      cell: (it) => html`${subjectLink(it.subject)} ${it.deleted && html`<span class="badge">deleted</span>`}`,
+      cell: (it) => html`${subjectLink(it.subject)} ${deletedBadge(it)}`,
     },
     { title: "Type", cell: (it) => it.schemaType },
     { title: "Compatibility", cell: (it) => it.compatibilityLevel },
@@ -42,7 +45,7 @@ const USES = {
   label: "Subjects with this schema",
   key: (it) => `${it.version} ${it.subject}`,
   columns: [
-    { title: "Subject", kind: "name", cell: (it) => subjectLink(it.subject, it.version) },
+    { title: "Subject", kind: "name", cell: (it) => html`${subjectLink(it.subject, it.version)} ${deletedBadge(it)}` },
     { title: "Version", kind: "number", cell: (it) => it.version },
   ],
 };
@@ -103,8 +106,12 @@ function Subjects({ broker }) {
 function SchemaPage({ id }) {
   /** @type {import("../../lib/poll.js").Polled<import("./subject.js").Schema>} */
   const schema = usePoll(path`registry/schemas/ids/${id}?warnings=true`, POLL_MS);
+  const versions = path`registry/schemas/ids/${id}/versions?limit=${PAGE_ROWS}`;
   /** @type {import("../../lib/poll.js").Polled<Use[]>} */
-  const { data: uses } = usePoll(path`registry/schemas/ids/${id}/versions?deleted=true&limit=${PAGE_ROWS}`, POLL_MS);
+  const { data: all } = usePoll(`${versions}&deleted=true`, POLL_MS);
+  /** @type {import("../../lib/poll.js").Polled<Use[]>} */
+  const { data: live } = usePoll(versions, POLL_MS);
+  const uses = live && all?.map((use) => ({ ...use, deleted: !live.some((it) => USES.key(it) === USES.key(use)) }));
   return html`
     <${Heading} title="Schema ${id}" />
     ${loaded(schema, (schema) => html`${warningsOf(schema)}${h(SchemaText, { schema })}`)}

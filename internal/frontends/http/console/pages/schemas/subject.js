@@ -46,7 +46,7 @@ export function SubjectPage({ subject }) {
   const [other, setOther] = useQueryState("compare", "");
   const polled = useVersion(subject, chosen);
   /** @type {Polled<number[]>} */
-  const { data: numbers = [] } = usePoll(path`registry/subjects/${subject}/versions?deleted=true`, POLL_MS);
+  const { data: numbers = [] } = usePoll(path`registry/subjects/${subject}/versions?deletedAsNegative=true`, POLL_MS);
   /** @type {Polled<{compatibilityLevel: string}>} */
   const { data: config } = usePoll(path`registry/config/${subject}?defaultToGlobal=true`, POLL_MS);
   /** @type {Polled<{mode: string}>} */
@@ -60,7 +60,7 @@ export function SubjectPage({ subject }) {
   const picker = (label, value, set, first) => html`
     <label>${label}
       <select value=${value} onInput=${(/** @type {import("../../widgets/form.js").Edit} */ it) => set(it.currentTarget.value)}>
-        ${first}${[...numbers].reverse().map((it) => html`<option value=${it}>${it}</option>`)}
+        ${first}${[...numbers].reverse().map(versionOption)}
       </select>
     </label>`;
   /** @param {Version} schema */
@@ -75,6 +75,10 @@ export function SubjectPage({ subject }) {
     ${other ? h(Comparison, { key: other, subject, schema, other }) : h(SchemaText, { schema })}`;
   return html`<${Heading} title=${subject} />${loaded(polled, view)}`;
 }
+
+/** @param {number} number It is negative if the version is soft-deleted. */
+const versionOption = (number) =>
+  html`<option value=${Math.abs(number)}>${number < 0 ? `${-number} (deleted)` : number}</option>`;
 
 /** @param {Schema} schema */
 export const warningsOf = ({ warnings = [] }) => warnings.map((it) => html`<p class="notice warning">${it}</p>`);
