@@ -1,11 +1,7 @@
 //! A sweep is a test that tries many cases. It tries a fixed sample in `cargo test`, and the full amount with
-//! `OTTLA_FULL_SWEEPS=1`.
-//!
-//! `.ci/run` does both. During the first run, each sweep adds its name to the file in `OTTLA_SWEEP_NAMES`, and
-//! the second run repeats these tests. The name comes from the thread, so call these functions on the test's own
-//! thread.
+//! `OTTLA_FULL_SWEEPS=1`, which `.ci/long` sets.
 
-use std::{env, fs::File, io::Write, str::FromStr, thread};
+use std::{env, str::FromStr};
 
 /// Whether this run tries the full amounts.
 ///
@@ -19,7 +15,6 @@ pub fn is_full() -> bool {
 
 /// The amount for this run.
 pub fn sample_or_full<T>(sample: T, full: T) -> T {
-    record_test_name();
     if is_full() { full } else { sample }
 }
 
@@ -30,12 +25,4 @@ pub fn sample_or_full<T>(sample: T, full: T) -> T {
 pub fn amount<T: FromStr>(variable: &str, sample: T, full: T) -> T {
     let Some(text) = env::var_os(variable) else { return sample_or_full(sample, full) };
     text.to_string_lossy().parse().unwrap_or_else(|_| panic!("{variable} must be a number, not {text:?}"))
-}
-
-fn record_test_name() {
-    let Some(path) = env::var_os("OTTLA_SWEEP_NAMES") else { return };
-    let line = format!("{}\n", thread::current().name().expect("a sweep asks on the thread of its test"));
-    let written =
-        File::options().append(true).create(true).open(path).and_then(|mut it| it.write_all(line.as_bytes()));
-    written.expect("OTTLA_SWEEP_NAMES names a writable file");
 }
