@@ -142,7 +142,7 @@ def retention(trial: Trial) -> None:
     member.gets(broker.write(topic, "first", [1], timestamp=eight_days_ago))
     member.stop()
     broker.write(topic, "lost", [1], timestamp=eight_days_ago)
-    broker.unset(topic, "retention.ms")
+    broker.set(topic, "retention.ms", "604800000")
     until("retention to delete the records", lambda: broker.first_offset(topic) == 2, PATIENCE_SECONDS)
     remaining = trial.write("kept", 100)
     trial.start().gets(remaining)

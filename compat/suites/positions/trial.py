@@ -76,8 +76,8 @@ class Broker:
     def grow(self, topic: str, partitions: int) -> None:
         answer(self.admin.create_partitions([NewPartitions(topic, partitions)]))
 
-    def unset(self, topic: str, setting: str) -> None:
-        entry = ConfigEntry(setting, None, incremental_operation=AlterConfigOpType.DELETE)
+    def set(self, topic: str, setting: str, value: str) -> None:
+        entry = ConfigEntry(setting, value, incremental_operation=AlterConfigOpType.SET)
         answer(self.admin.incremental_alter_configs([ConfigResource("topic", topic, incremental_configs=[entry])]))
 
     def delete_records(self, topic: str, before: int) -> None:

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use ottla_records::{LogId, ProducerId, TopicId};
-use ottla_storage::{CreateTopicError, TopicRow, TopicState, TopicStore};
+use ottla_records::{LogId, Offset, ProducerId, TimestampMs, TopicId};
+use ottla_storage::{Arrival, CreateTopicError, TopicRow, TopicState, TopicStore};
 
 use super::topic;
 
@@ -17,8 +17,27 @@ pub async fn topics(store: &dyn TopicStore) {
     names_of_live_topics_are_unique(store).await;
     let ids = topics_change(store, ids).await;
     deletion_has_two_steps(store, ids).await;
+    arrivals_last_as_long_as_their_topic(store).await;
     producer_ids_are_given_once(store).await;
     the_first_cluster_id_stays(store).await;
+}
+
+async fn arrivals_last_as_long_as_their_topic(store: &dyn TopicStore) {
+    let row = store.create(topic(99, 2)).await.unwrap();
+    let [first, second] = [row.logs[0].min(row.logs[1]), row.logs[0].max(row.logs[1])];
+    let at = |log, end, at| Arrival { log, end: Offset(end), at: TimestampMs(at) };
+    let all = || store.arrivals(vec![second, first, LogId(1 << 40)]);
+    assert_eq!(all().await.unwrap(), []);
+    let added = vec![at(second, 1, 5), at(first, 9, 7), at(first, 3, 8), at(LogId(1 << 40), 1, 1)];
+    store.change_arrivals(Vec::new(), added).await.unwrap();
+    store.change_arrivals(vec![at(first, 9, 7)], vec![at(first, 9, 6), at(second, 1, 9)]).await.unwrap();
+    assert_eq!(all().await.unwrap(), [at(first, 3, 8), at(first, 9, 6), at(second, 1, 5)]);
+    assert_eq!(store.arrivals(vec![second]).await.unwrap(), [at(second, 1, 5)]);
+
+    store.mark_deleting(row.id).await.unwrap();
+    store.change_arrivals(Vec::new(), vec![at(first, 10, 9)]).await.unwrap();
+    assert_eq!(all().await.unwrap(), []);
+    store.drop_deleted(row.id).await.unwrap();
 }
 
 /// All rows, sorted by id.

@@ -26,7 +26,7 @@ const SETTINGS: [&str; 3] =
     ["http.listen=127.0.0.1:0", "log.retention.disk.percent=50", "group.initial.rebalance.delay.ms=0"];
 const HOUR: Duration = Duration::from_secs(3600);
 
-fn http(broker: &TestBroker, method: &str, path: &str, body: &Value) -> (u16, String) {
+pub fn http(broker: &TestBroker, method: &str, path: &str, body: &Value) -> (u16, String) {
     call(&format!("http://{}/api/v1/{path}", broker.http_address()), method, body)
 }
 
@@ -39,7 +39,7 @@ fn produce(broker: &TestBroker, topic: &str, bytes: usize) -> (u16, String) {
     http(broker, "POST", &format!("topics/{topic}/records"), &records)
 }
 
-fn commit(broker: &TestBroker, group: &str, topic: &str, committed_offset: i64) {
+pub fn commit(broker: &TestBroker, group: &str, topic: &str, committed_offset: i64) {
     let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
     let topics =
         vec![OffsetCommitRequestTopic { name: topic.to_owned().into(), partitions, ..Default::default() }];
@@ -48,7 +48,7 @@ fn commit(broker: &TestBroker, group: &str, topic: &str, committed_offset: i64) 
 }
 
 /// Joins a KIP-848 group with the epoch 0, and leaves it with -1.
-fn heartbeat(broker: &TestBroker, group: &str, topic: &str, member_epoch: i32) {
+pub fn heartbeat(broker: &TestBroker, group: &str, topic: &str, member_epoch: i32) {
     let request = ConsumerGroupHeartbeatRequest {
         group_id: group.to_owned().into(),
         member_id: "member".into(),
@@ -75,7 +75,7 @@ fn join_and_leave_classic(broker: &TestBroker, group: &str) {
     assert!(broker.client().call(1, &request).error_code.is_none());
 }
 
-fn start_queue(broker: &TestBroker, name: &str, start_offset: i64) {
+pub fn start_queue(broker: &TestBroker, name: &str, start_offset: i64) {
     let partitions = vec![AlterShareGroupOffsetsRequestPartition { start_offset, ..Default::default() }];
     let topic_name = name.to_owned().into();
     let topics = vec![AlterShareGroupOffsetsRequestTopic { topic_name, partitions, ..Default::default() }];

@@ -5,6 +5,7 @@ mod alert_delivery;
 mod alerts;
 mod awaited_groups;
 mod bucket_rounds;
+mod built_in_retention;
 mod changes;
 mod configurations;
 mod deletion_protection;

@@ -50,12 +50,12 @@ impl Site {
         self.join_on(id, setup, options, |_| {})
     }
 
-    fn join_on(
+    pub fn join_on(
         &self,
         id: i32,
         setup: Setup<'_>,
         options: impl FnOnce(Node) -> Options,
-        prepare: fn(&SimHost),
+        prepare: impl FnOnce(&SimHost),
     ) -> Member {
         let socket = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = socket.local_addr().unwrap().port();

@@ -39,7 +39,7 @@ use std::{
     sync::OnceLock,
 };
 
-use ottla_engine::settings::{BROKER, BrokerSettings};
+use ottla_engine::settings::{BROKER, BrokerSettings, TEST_DEFAULTS, check_test_defaults};
 use ottla_text::{Fallback, decode, home, urls::without_secrets};
 use thiserror::Error;
 
@@ -445,6 +445,7 @@ impl Layered {
     /// # Errors
     /// [`ConfigError`] if a value is invalid or a host is unknown.
     fn resolve(mut self, machine: &impl Host) -> Result<Config, ConfigError> {
+        check_test_defaults().map_err(|why| ConfigError::new(Place::Variable(TEST_DEFAULTS.into()), why))?;
         let references = Vec::from_iter(self.layers.iter_mut().flat_map(|it| mem::take(&mut it.references)));
         bucket::assign_flag(&mut self.layers);
         bucket::set_backup_aside(&mut self.layers);

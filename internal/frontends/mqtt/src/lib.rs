@@ -15,6 +15,7 @@
 //! | `outbox`, `commit` | gather the messages of all clients into batches, and report when those are durable |
 //! | `follower`, `refill` | read new records for everybody, and old ones for sessions that are behind |
 //! | `backlog` | positions and spans in the logs |
+//! | `awaited` | tells retention which records the sessions wait for |
 //! | `hub` | sessions, subscriptions and queues in memory, without I/O |
 //! | `index`, `indexer` | a temporary database with the retained messages and the disconnected sessions |
 //! | `parking` | moves sessions between the hub and the index |
@@ -29,6 +30,7 @@
 //! while it waits.
 
 mod access;
+mod awaited;
 mod backlog;
 mod commit;
 mod connection;

@@ -158,6 +158,7 @@ impl Server {
         self.spawn(&mut tasks, async |server| server.refill().await);
         self.spawn(&mut tasks, async |server| server.keep_deadlines().await);
         self.spawn(&mut tasks, async |server| server.keep_figures().await);
+        self.spawn(&mut tasks, async |server| server.keep_awaited_records().await);
         self.spawn(&mut tasks, async move |server| server.answer_calls(&mut *calls.lock().await).await);
         self.spawn(&mut tasks, async |server| {
             loop {

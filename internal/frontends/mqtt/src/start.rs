@@ -29,6 +29,7 @@ pub struct Mqtt {
 impl Mqtt {
     /// Creates the missing topics. A single broker also checks the stored sessions.
     pub async fn open(broker: &Arc<Broker>, config: MqttConfig) -> Result<Self, StartError> {
+        broker.env().mqtt_backlogs().expect(config.routes.topics().into_iter().cloned().collect());
         let mut home = None;
         let stored = if broker.capabilities().moves_shards {
             // Otherwise this fault would show only when another broker has failed.

@@ -7,6 +7,8 @@ use std::sync::{
 
 use ottla_records::Offset;
 
+use crate::BuiltInHolds;
+
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum DeletedBy {
     Retention,
@@ -20,6 +22,8 @@ pub enum DeletedBy {
 pub struct DeletionNotes {
     read_end: AtomicI64,
     hold: Mutex<Option<Offset>>,
+    young: AtomicI64,
+    awaited: AtomicI64,
     is_refused: AtomicBool,
     is_protected: AtomicBool,
     has_markers: AtomicBool,
@@ -63,6 +67,15 @@ impl DeletionNotes {
 
     pub fn set_hold(&self, first: Offset) {
         *self.hold.lock().unwrap_or_else(PoisonError::into_inner) = Some(first);
+    }
+
+    pub fn built_in_holds(&self) -> BuiltInHolds {
+        BuiltInHolds { young: Offset(self.young.load(Relaxed)), awaited: Offset(self.awaited.load(Relaxed)) }
+    }
+
+    pub fn set_built_in_holds(&self, holds: BuiltInHolds) {
+        self.young.store(holds.young.0, Relaxed);
+        self.awaited.store(holds.awaited.0, Relaxed);
     }
 
     /// Whether the disk limit refuses new records, because the held records of the topic fill the disk.

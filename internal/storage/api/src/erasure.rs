@@ -52,7 +52,7 @@ pub fn segment_span(settings: &LogSettings, bytes: u64) -> Duration {
         settings.tiering.is_some() || bytes / REWRITTEN_BYTES_PER_WEEK >= weeks
     };
     if settings.retention_age.is_some_and(is_costly) {
-        settings.segment_age.min(WHOLE_SPAN)
+        settings.segment_age.min(WHOLE_SPAN.saturating_sub(settings.arrival_delay()).max(WHOLE_SPAN / 2))
     } else {
         settings.segment_age
     }

@@ -11,13 +11,14 @@
 //! Modules:
 //! - `storage` and `log` have the main traits. Each store has its own file.
 //! - The storages cannot import the engine, so their shared rules are here: `producers` for sequences and duplicates,
-//!   `admission` for the batches of transactions, `compaction`, `tombstones`, `erasure`, `gaps`, `read_ahead`, `log_rules` and `faults`.
+//!   `admission` for the batches of transactions, `compaction`, `tombstones`, `erasure`, `built_in`, `gaps`, `read_ahead`, `log_rules` and `faults`.
 //! - `objects` is the trait of a bucket. `key_pages` puts its listings in order, and `bucket_probe` tries it.
 //! - `conditions` is the table of the broker's health, and `time` judges the age of data after a jump of the clock.
 
 mod admission;
 mod backup;
 mod bucket_probe;
+mod built_in;
 mod capabilities;
 mod clock;
 pub mod clock_numbers;
@@ -59,6 +60,7 @@ mod transactions;
 pub use admission::Admission;
 pub use backup::BackupStatus;
 pub use bucket_probe::{StoreFacts, probe_bucket};
+pub use built_in::{ARRIVALS_PER_RETENTION, Arrival, BuiltIn, BuiltInHolds};
 pub use capabilities::Capabilities;
 pub use clock::{Clock, ManualClock, SystemClock, WallTime};
 pub use cluster::{

@@ -27,8 +27,8 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    AbortedSearch, Compaction, DeletionNotes, DiskFile, LogMemory, LogTraffic, OpenTransaction, Tiering,
-    Tiers,
+    AbortedSearch, BuiltIn, Compaction, DeletionNotes, DiskFile, LogMemory, LogTraffic, OpenTransaction,
+    Tiering, Tiers,
 };
 
 /// The settings of a topic that its logs use.
@@ -48,6 +48,7 @@ pub struct LogSettings {
     pub retention_bytes: Option<u64>,
     /// `retention.ms`: segments whose newest record is older than this are deleted. `None` means no limit.
     pub retention_age: Option<Duration>,
+    pub built_in: BuiltIn,
     /// Retention and compaction keep the records from this offset on, because the broker has yet to pass them on. [`Log::release_before`] moves it.
     pub kept_from: Option<Offset>,
     /// Whether old records may be deleted to keep the disk from filling up: `cleanup.policy` has `delete`.
@@ -82,6 +83,7 @@ impl Default for LogSettings {
             index_interval_bytes: 4096,
             retention_bytes: None,
             retention_age: None,
+            built_in: BuiltIn::default(),
             kept_from: None,
             is_expendable: false,
             compaction: None,

@@ -1,4 +1,4 @@
-//! The store of topics: their ids, partitions and settings, and the blocks of producer ids.
+//! The store of topics: their ids, partitions, settings and arrivals, and the blocks of producer ids.
 //!
 //! Every change is durable when its call returns. A topic's row is committed before its first record is
 //! written. A deletion first marks the row ([`TopicState::Deleting`]). The row is removed only after no file
@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use ottla_records::{LogId, ProducerId, TopicId};
 use thiserror::Error;
 
-use crate::StateStoreError;
+use crate::{Arrival, StateStoreError};
 
 /// The setting of an ordered topic that names its view.
 pub const ORDER_VIEW: &str = "order.view";
@@ -131,6 +131,17 @@ pub trait TopicStore: Send + Sync + 'static {
     /// once no file refers to them. To delete a topic, call [`mark_deleting`](Self::mark_deleting) and then
     /// [`Storage::delete_log`](crate::Storage::delete_log) for each log.
     async fn drop_deleted(&self, id: TopicId) -> Result<(), StateStoreError>;
+
+    /// The arrivals of these logs, sorted.
+    async fn arrivals(&self, logs: Vec<LogId>) -> Result<Vec<Arrival>, StateStoreError>;
+
+    /// Removes arrivals, and then adds others. It ignores a new one if its log has one with that end, or belongs to no live topic.
+    /// The deletion of a topic removes its arrivals.
+    async fn change_arrivals(
+        &self,
+        removed: Vec<Arrival>,
+        added: Vec<Arrival>,
+    ) -> Result<(), StateStoreError>;
 
     /// Reserves `count` producer ids, none of which is below `lowest`.
     async fn reserve_producer_ids(

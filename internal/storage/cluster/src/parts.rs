@@ -97,6 +97,7 @@ impl Parts {
             random: random.clone(),
             conditions: conditions.clone(),
             reader: reader.clone(),
+            database: database.clone(),
             merging: Budget::new(limits.merging),
             cleaning: Cleaning::default(),
             findings: LoadedFindings::default(),

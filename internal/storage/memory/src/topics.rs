@@ -1,12 +1,15 @@
 //! Topics in memory.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use async_trait::async_trait;
 use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{
-    CreateTopicError, NewTopic, ORDER_VIEW, ProducerIdBlock, Shard, StateStoreError, TopicRow, TopicState,
-    TopicStore,
+    Arrival, CreateTopicError, NewTopic, ORDER_VIEW, ProducerIdBlock, Shard, StateStoreError, TopicRow,
+    TopicState, TopicStore,
 };
 use parking_lot::Mutex;
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
@@ -22,6 +25,7 @@ pub struct MemoryTopics {
 #[derive(Debug, Default)]
 struct TopicsState {
     topics: BTreeMap<TopicId, TopicRow>,
+    arrivals: BTreeMap<LogId, Vec<Arrival>>,
     /// The highest log id that was ever assigned.
     last_log_id: u64,
     /// The broker that owns each shard. Without owners, new logs get consecutive ids.
@@ -114,7 +118,12 @@ impl TopicsState {
     }
 
     fn mark_deleting(&mut self, id: TopicId) -> bool {
-        self.live(id).map(|row| row.state = TopicState::Deleting).is_some()
+        let Some(row) = self.live(id) else { return false };
+        row.state = TopicState::Deleting;
+        for log in row.logs.clone() {
+            self.arrivals.remove(&log);
+        }
+        true
     }
 
     fn add_partitions(&mut self, id: TopicId, count: u32) -> Option<Vec<LogId>> {
@@ -184,6 +193,34 @@ impl TopicStore for MemoryTopics {
         let topics = &mut self.state.lock().topics;
         if topics.get(&id).is_some_and(|row| row.state == TopicState::Deleting) {
             topics.remove(&id);
+        }
+        Ok(())
+    }
+
+    async fn arrivals(&self, logs: Vec<LogId>) -> Result<Vec<Arrival>, StateStoreError> {
+        let state = self.state.lock();
+        let mut found =
+            Vec::from_iter(logs.iter().filter_map(|log| state.arrivals.get(log)).flatten().copied());
+        found.sort();
+        Ok(found)
+    }
+
+    async fn change_arrivals(
+        &self,
+        removed: Vec<Arrival>,
+        added: Vec<Arrival>,
+    ) -> Result<(), StateStoreError> {
+        let TopicsState { topics, arrivals, .. } = &mut *self.state.lock();
+        for arrival in removed {
+            arrivals.entry(arrival.log).and_modify(|all| all.retain(|it| it.end != arrival.end));
+        }
+        let live = topics.values().filter(|it| it.state == TopicState::Live);
+        let logs = BTreeSet::from_iter(live.flat_map(|it| &it.logs));
+        for arrival in added.into_iter().filter(|it| logs.contains(&it.log)) {
+            let all = arrivals.entry(arrival.log).or_default();
+            if all.iter().all(|it| it.end != arrival.end) {
+                all.push(arrival);
+            }
         }
         Ok(())
     }

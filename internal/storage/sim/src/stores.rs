@@ -7,12 +7,12 @@ use async_trait::async_trait;
 use futures_util::FutureExt;
 use ottla_records::{LogId, ProducerId, TimestampMs, TopicId};
 use ottla_storage::{
-    AccessMark, BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, GroupChange,
-    GroupListing, GroupStore, IfMarked, NewTopic, Node, OffsetCursor, OffsetKey, OffsetPage, OffsetRow,
-    OffsetStore, OffsetTopic, PendingRecord, ProducerIdBlock, QueueChange, QueueStore, Route, RouteSummary,
-    SchemaChange, SchemaRow, SchemaStore, SecurityChange, SecurityRows, SecurityStore, SettingStore,
-    SettingsOwner, ShareKey, ShareRow, StateStoreError, StoredGroup, StoredSettings, TopicRow, TopicStore,
-    TransactionChange, TransactionRow, TransactionStore,
+    AccessMark, Arrival, BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry,
+    GroupChange, GroupListing, GroupStore, IfMarked, NewTopic, Node, OffsetCursor, OffsetKey, OffsetPage,
+    OffsetRow, OffsetStore, OffsetTopic, PendingRecord, ProducerIdBlock, QueueChange, QueueStore, Route,
+    RouteSummary, SchemaChange, SchemaRow, SchemaStore, SecurityChange, SecurityRows, SecurityStore,
+    SettingStore, SettingsOwner, ShareKey, ShareRow, StateStoreError, StoredGroup, StoredSettings, TopicRow,
+    TopicStore, TransactionChange, TransactionRow, TransactionStore,
 };
 use ottla_storage_cluster::{ClusterStorage, JoinError, Options};
 use parking_lot::Mutex;
@@ -32,6 +32,8 @@ pub struct SimStores {
     pub(crate) tables: Arc<Mutex<Tables>>,
     /// The process whose membership the calls need.
     pub(crate) host: Option<Arc<Mutex<HostState>>>,
+    /// The broker that [`SettingsOwner::ThisBroker`] stands for.
+    node: Option<i32>,
 }
 
 /// The result of a store in memory, which never waits.
@@ -120,6 +122,14 @@ impl TopicStore for SimStores {
 
     async fn drop_deleted(&self, id: TopicId) -> Stored<()> {
         self.change(|tables| at_once(tables.topics.drop_deleted(id)))
+    }
+
+    async fn arrivals(&self, logs: Vec<LogId>) -> Stored<Vec<Arrival>> {
+        self.read(async |tables| tables.topics.arrivals(logs).await)
+    }
+
+    async fn change_arrivals(&self, removed: Vec<Arrival>, added: Vec<Arrival>) -> Stored<()> {
+        self.change(|tables| at_once(tables.topics.change_arrivals(removed, added)))
     }
 
     async fn reserve_producer_ids(&self, count: u32, lowest: ProducerId) -> Stored<ProducerIdBlock> {
@@ -302,7 +312,11 @@ impl TransactionStore for SimStores {
 #[async_trait]
 impl SettingStore for SimStores {
     async fn load_settings(&self) -> Stored<BTreeMap<SettingsOwner, StoredSettings>> {
-        self.read(async |tables| tables.settings.load_settings().await)
+        self.read(async |tables| {
+            let mut all = tables.settings.load_settings().await?;
+            all.extend(tables.own_settings.get(&self.node).map(|it| (SettingsOwner::ThisBroker, it.clone())));
+            Ok(all)
+        })
     }
 
     async fn replace_settings(
@@ -317,7 +331,12 @@ impl SettingStore for SimStores {
             }
             tables.versions.settings += 1;
             tables.hint();
-            at_once(tables.settings.replace_settings(owner, settings, seen))
+            if owner != SettingsOwner::ThisBroker {
+                return at_once(tables.settings.replace_settings(owner, settings, seen));
+            }
+            tables.own_settings.insert(self.node, settings);
+            tables.own_settings.retain(|_, it| !it.is_empty());
+            Ok(true)
         })
     }
 
@@ -401,14 +420,15 @@ impl SimCluster {
 
     /// The stores, for a test that is no broker. No fence applies to them.
     pub fn stores(&self) -> SimStores {
-        SimStores { tables: self.tables.clone(), host: None }
+        SimStores { tables: self.tables.clone(), host: None, node: None }
     }
 }
 
 impl SimHost {
     /// Starts the broker's storage.
     pub async fn open(&self, options: Options) -> Result<ClusterStorage, JoinError> {
-        ClusterStorage::open(self.environment(), Box::new(self.stores()), options).await
+        let stores = SimStores { node: Some(options.node.id), ..self.stores() };
+        ClusterStorage::open(self.environment(), Box::new(stores), options).await
     }
 
     /// The stores of this process. They work only while it is a member of the cluster.

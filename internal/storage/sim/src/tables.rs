@@ -9,7 +9,7 @@ use std::{
 
 use bytes::Bytes;
 use ottla_records::{LeaderEpoch, LogId, Marker, Offset, Outcome, PartitionIndex, ProducerInstance, TopicId};
-use ottla_storage::{Admission, Node, OffsetKey, SHARDS, Shard, TransactionRow, Versions};
+use ottla_storage::{Admission, Node, OffsetKey, SHARDS, Shard, StoredSettings, TransactionRow, Versions};
 use ottla_storage_cluster::{
     meta::{
         BrokerRow, Change, Condition, Fact, HOLD, LogRow, Lost, MarkerRow, ObjectRow, Parcel, Roster,
@@ -113,6 +113,8 @@ pub(crate) struct Tables {
     pub(crate) order_views: BTreeMap<TopicId, LogId>,
     pub(crate) groups: MemoryGroups,
     pub(crate) settings: MemorySettings,
+    /// The settings of single brokers, by node id.
+    pub(crate) own_settings: BTreeMap<Option<i32>, StoredSettings>,
     pub(crate) security: MemorySecurity,
     /// The changes of each version. A mark of access leaves a gap.
     pub(crate) security_changes: Vec<(u64, Vec<ottla_storage::SecurityChange>)>,

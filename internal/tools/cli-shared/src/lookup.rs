@@ -7,6 +7,7 @@ use ottla_client::{
     admin::{ConfigResource, TopicDescription},
     consumer::StartAt,
 };
+pub use ottla_health::consumers::MIRROR_SOURCE_GROUP;
 use ottla_text::spelling;
 
 use crate::failure::{Exit, Failure, Result};

@@ -91,7 +91,7 @@ fn fingerprints_in(note: &Acl) -> impl Iterator<Item = u64> {
 }
 
 /// FNV-1a. The hash of the standard library may change between versions.
-fn hash(text: &str) -> u64 {
+pub fn hash(text: &str) -> u64 {
     text.bytes()
         .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3))
 }

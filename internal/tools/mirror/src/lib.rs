@@ -8,13 +8,14 @@
 //! | `selection`, `topics`, `settings` | which topics are copied, and how they look in the target |
 //! | `progress`, `offset_map`, `compare`, `strangers`, `conflicts` | how far a partition is copied, and whether it is a copy |
 //! | `copier`, `pack` | the records |
+//! | `source_group` | lets the source's retention wait for the mirror |
 //! | `groups`, `share_groups`, `group_settings` | the offsets and settings of groups |
 //! | `permissions`, `acl_notes`, `wider_access` | ACLs and users |
 //! | `transactions` | transactional ids |
 //! | `left_behind` | warnings about the features that are not copied |
 //! | `undelete` | the copy of one topic for `ottla storage undelete` |
 //!
-//! The mirror stores nothing on its own machine, changes nothing in the source, and deletes no record.
+//! The mirror stores nothing on its own machine, and deletes no record. In the source, it changes only the offsets of its own group.
 
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
 
@@ -42,6 +43,7 @@ mod run;
 mod selection;
 mod settings;
 mod share_groups;
+mod source_group;
 mod strangers;
 mod switch;
 mod topic;

@@ -31,7 +31,9 @@ use crate::{
     read::{self, Edge},
     report::{Reporter, Summary},
     rest::{PAUSE_MIN, Rest, Watch},
-    settings, switch,
+    settings,
+    source_group::SourceGroup,
+    switch,
     topic::{Topic, Topics},
     topics, transactions,
 };
@@ -85,6 +87,8 @@ pub async fn run(mirror: &Mirror, flags: &Flags, format: Format) -> Result {
         acls: CopiedAcls::default(),
         groups: BTreeMap::new(),
         share_settings: CopiedSettings::default(),
+        // A copy that ends by itself would leave a group behind.
+        source_group: if flags.until_equal { None } else { SourceGroup::of(mirror).await? },
         has_skipped: false,
     };
     // The copier finishes its write and saves its progress, however the rounds end.
@@ -99,6 +103,8 @@ pub async fn run(mirror: &Mirror, flags: &Flags, format: Format) -> Result {
         if timeout(LAST_ROUNDS_MAX, rounds.catch_up()).await.is_err() {
             mirror.notes.warn("the target may lack the latest changes; see `ottla mirror status`".into());
         }
+        // After a failure, the source only keeps some records longer.
+        let _ = timeout(LAST_ROUNDS_MAX, rounds.commit_in_source(true)).await;
         Ok(())
     };
     let (copying, rounds) = tokio::join!(copier::run(mirror, &copied, receiver), rounds);
@@ -116,6 +122,7 @@ struct Rounds<'a> {
     acls: CopiedAcls,
     groups: BTreeMap<String, CopiedOffsets>,
     share_settings: CopiedSettings,
+    source_group: Option<SourceGroup>,
     /// Whether a rest has skipped a round, and no round has ended since.
     has_skipped: bool,
 }
@@ -227,6 +234,7 @@ impl Rounds<'_> {
         }
         self.ready = settings::copy(mirror, &admitted, &self.ready, false).await?;
         self.start_partitions().await?;
+        self.commit_in_source(false).await;
 
         let mut progresses = self.copied.progresses.borrow().clone();
         progresses.retain(|_, it| it.conflict.is_none());
@@ -248,6 +256,13 @@ impl Rounds<'_> {
             has_loss: loss.is_some(),
             refusal: loss.filter(|_| self.flags.until_equal && lag == Some(0)),
         })
+    }
+
+    async fn commit_in_source(&mut self, is_last: bool) {
+        if let Some(group) = &mut self.source_group {
+            let progresses = self.copied.progresses.borrow().clone();
+            group.follow(self.mirror, &progresses, is_last).await;
+        }
     }
 
     /// Removes the topics that no mirror has begun to copy. Their records must not arrive before the ACLs that protect them.

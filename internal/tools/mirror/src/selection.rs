@@ -1,5 +1,6 @@
 //! The topics and groups that a mirror copies, and their names in the target.
 
+use ottla_cli_shared::lookup::MIRROR_SOURCE_GROUP;
 use regex_lite::Regex;
 
 /// The group in which the mirror commits.
@@ -52,7 +53,9 @@ impl Selection {
 
     /// Whether a group is selected.
     pub fn has_group(&self, group: &str) -> bool {
-        group != OWN_GROUP && is_selected(group, &self.groups, &self.exclude_groups)
+        group != OWN_GROUP
+            && !group.starts_with(MIRROR_SOURCE_GROUP)
+            && is_selected(group, &self.groups, &self.exclude_groups)
     }
 
     /// The names in `--rename`.

@@ -125,6 +125,19 @@ fn a_running_mirror_follows_a_share_group_and_its_switch_waits_for_the_members()
 }
 
 #[test]
+fn a_running_mirror_is_a_group_in_its_source_and_does_not_copy_that_group() {
+    let (_brokers, pair) = super::two_brokers(&[]);
+    let script = "seq 3 | from produce t >out; once; from group list -o plain | wc -l
+        ottla mirror run --from $FROM --to $TO >log 2>&1 & pid=$!
+        eventually 'from group list -o plain | grep -q ottla-mirror'
+        seq 2 | from produce t >out; eventually 'records to t | grep -c . | grep -qx 5'; kill $pid; wait $pid
+        group=$(from group list -o plain | cut -f 1); echo ${group%.*}
+        seq 6 6 | from produce t >out; records from t -g $group
+        to group list -o plain | cut -f 1";
+    pair.check(script, "0\nottla-mirror\n6\nottla-mirror");
+}
+
+#[test]
 fn a_target_without_share_groups_gets_the_records_and_a_warning() {
     let (from, to) = (source(&[]), Cluster::builder().start());
     let script = "once; grep -o 'share group q is not copied' log; records to t | xargs";

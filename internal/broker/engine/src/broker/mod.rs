@@ -442,6 +442,7 @@ async fn open_env(
         fetch_positions: Default::default(),
         consumer_watch: ConsumerWatch::new(settings.memory.consumer_watch),
         reader_holds: Default::default(),
+        mqtt_backlogs: Default::default(),
         storage,
         clock,
         time,

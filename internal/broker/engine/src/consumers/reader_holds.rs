@@ -1,6 +1,6 @@
-//! Tells logs which records retention must keep for their readers.
+//! Tells logs which records retention must keep for the readers that their topics' settings name.
 //!
-//! A review in `queues/retention.rs` reads the stored positions, and then releases the records before them. A position can move
+//! A review in `lag/review/` reads the stored positions, and then releases the records before them. A position can move
 //! back at any time. Its log then keeps everything until the next review, and a review that is running cannot undo that.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};

@@ -28,12 +28,24 @@ pub(crate) struct Reviews {
     pub(crate) served: watch::Sender<u64>,
     /// Whether a topic or a reader has appeared that the disk limit must know.
     pub(crate) are_holds_outdated: AtomicBool,
+    /// Whether the next review must also tell retention and compaction who waits.
+    pub(crate) are_all_holds_wanted: AtomicBool,
 }
 
 impl Reviews {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        let (is_working, counted, bytes, requests, served) = Default::default();
-        Self { is_working, counted, bytes_max, bytes, requests, served, are_holds_outdated: false.into() }
+        let (is_working, counted, bytes, requests, served, are_holds_outdated, are_all_holds_wanted) =
+            Default::default();
+        Self {
+            is_working,
+            counted,
+            bytes_max,
+            bytes,
+            requests,
+            served,
+            are_holds_outdated,
+            are_all_holds_wanted,
+        }
     }
 
     /// The most fetch positions to keep.

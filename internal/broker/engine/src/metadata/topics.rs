@@ -105,7 +105,7 @@ impl Topic {
         self.partitions.get(usize::try_from(index).ok()?)
     }
 
-    /// Whether `queues/retention.rs` decides which records retention may delete.
+    /// Whether its settings name readers for which any retention waits.
     pub(crate) fn waits_for_readers(&self) -> bool {
         self.settings.waits_for_queues || awaited_groups(&self.given).next().is_some()
     }

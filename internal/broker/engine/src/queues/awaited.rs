@@ -24,11 +24,7 @@ const PAGE: usize = 1000;
 type Visitor<'a> = dyn FnMut(&str, &Topic, &[Option<Offset>]) + Send + 'a;
 
 /// Visits each pair of a topic and a group for which it waits. A share group's position is its first unfinished job.
-pub(super) async fn visit_positions(
-    env: &Env,
-    topics: &Topics,
-    visit: &mut Visitor<'_>,
-) -> Result<(), StateStoreError> {
+async fn visit_positions(env: &Env, topics: &Topics, visit: &mut Visitor<'_>) -> Result<(), StateStoreError> {
     let store = env.storage.groups();
     let mut by_group = BTreeMap::<&str, Vec<&Topic>>::new();
     for topic in topics.all() {
@@ -62,6 +58,31 @@ pub(super) fn row_of<'a>(rows: &'a [ShareRow], topic: &Topic, partition: i32) ->
 }
 
 impl Queues {
+    /// Visits the positions of each reader that a topic's settings name, except its share groups. A log has only one hold for them, so
+    /// that must also cover the topic's schedule.
+    pub(crate) async fn visit_named_readers(
+        &self,
+        topics: &Topics,
+        visit: &mut (dyn FnMut(&Topic, &[Option<Offset>]) + Send),
+    ) -> Result<(), StateStoreError> {
+        let env = &self.context.env;
+        let schedules = Vec::from_iter(topics.schedules().filter(|it| it.waits_for_readers()));
+        if !schedules.is_empty() {
+            // The empty name belongs to schedules.
+            let rows = env.storage.groups().shares("", None).await?;
+            for topic in schedules {
+                let start = |partition| row_of(&rows, topic, partition).map(|it| it.start);
+                visit(topic, &Vec::from_iter((0..topic.partitions.len() as i32).map(start)));
+            }
+        }
+        visit_positions(env, topics, &mut |_, topic, positions| visit(topic, positions)).await
+    }
+
+    /// Keeps the records to which another broker has reset a group.
+    pub(crate) fn hold_for_peer(&self, positions: &[u8]) {
+        self.context.env.reader_holds.hold_for_peer(&self.context.catalog.topics(), positions);
+    }
+
     /// Measures `retention-waits` for the partitions that this broker leads.
     pub(crate) async fn measure_awaited(&self, wait_max: Duration) {
         let conditions = &self.context.env.conditions;

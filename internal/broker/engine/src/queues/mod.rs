@@ -21,8 +21,8 @@
 //! | `rewind` | moves rows back after a log was cut |
 //! | `progress` | how far a group has come, for any broker; `empty_offsets` counts the offsets without jobs |
 //! | `outcomes` | the counts of outcomes, and the conditions for lost jobs |
-//! | `retention` | lets retention wait for readers, and finds deleted jobs |
-//! | `awaited` | the positions of the groups in `retention.wait.for.groups` |
+//! | `retention` | counts the jobs that retention has deleted |
+//! | `awaited` | the positions of the readers that a topic's settings name |
 //! | `context` | the parts and the memory that all queues share |
 //! | `pressure` | how queues save memory when it is short |
 //!

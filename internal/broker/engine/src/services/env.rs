@@ -17,8 +17,8 @@ use ottla_storage::{
 use crate::{
     LiveSettings, Notices, Ownership, Topic, Topics,
     consumers::{
-        fetch_positions::FetchPositions, history::ConsumerHistory, reader_holds::ReaderHolds,
-        review_state::Reviews, start_positions::ConsumerWatch,
+        fetch_positions::FetchPositions, history::ConsumerHistory, mqtt_backlogs::MqttBacklogs,
+        reader_holds::ReaderHolds, review_state::Reviews, start_positions::ConsumerWatch,
     },
     diagnostics::metrics::Metrics,
     metadata::notes::Notes,
@@ -49,6 +49,7 @@ pub struct Env {
     pub(crate) fetch_positions: FetchPositions,
     pub(crate) consumer_watch: ConsumerWatch,
     pub(crate) reader_holds: ReaderHolds,
+    pub(crate) mqtt_backlogs: MqttBacklogs,
 }
 
 /// Reads a text that [`store_note`] has stored.
@@ -77,6 +78,10 @@ impl Env {
 
     pub fn consumer_watch(&self) -> &ConsumerWatch {
         &self.consumer_watch
+    }
+
+    pub fn mqtt_backlogs(&self) -> &MqttBacklogs {
+        &self.mqtt_backlogs
     }
 
     pub fn storage_metrics(&self) -> StorageMetrics {

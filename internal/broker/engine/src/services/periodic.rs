@@ -54,6 +54,13 @@ pub(crate) fn consumer_review(stuck_after_ms: i64) -> Duration {
     Duration::from_millis(stuck_after_ms as u64 / 4).min(CONDITION_CHECKS)
 }
 
+/// Tells retention and compaction who waits for records, and notes their arrival. `lag/review/holds.rs`
+///
+/// Queues count their deleted jobs as often, in `queues/retention.rs`, and the MQTT server finds the backlogs of its sessions.
+pub fn reader_retention(settings: &BrokerSettings) -> Duration {
+    settings.retention_check_interval.max(Duration::from_millis(200))
+}
+
 // The task of `Transactions::keep_transactions`, on the first network thread.
 
 /// Ends overdue transactions, and writes missing markers. `transactions/upkeep.rs`
@@ -89,13 +96,6 @@ pub(crate) const DELIVERY_LINGER: Duration = Duration::from_millis(15);
 pub(crate) const DELIVERY_POLL: Duration = Duration::from_millis(200);
 /// The same if no topic does.
 pub(crate) const IDLE_DELIVERY_POLL: Duration = Duration::from_secs(5);
-/// The shortest interval of [`reader_retention`].
-pub(crate) const READER_RETENTION_MIN: Duration = Duration::from_millis(200);
-
-/// Lets retention have the records that queues and awaited groups have finished. `queues/retention.rs`
-pub(crate) fn reader_retention(settings: &BrokerSettings) -> Duration {
-    settings.retention_check_interval.max(READER_RETENTION_MIN)
-}
 
 // The calls of HTTP workers, at the leader of their partitions.
 

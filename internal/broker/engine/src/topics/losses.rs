@@ -12,7 +12,7 @@ use ottla_health::{
 use ottla_records::{LogId, Offset, TimestampMs, TopicId};
 use ottla_storage::{
     DeletedBy, Following, GroupKind, GroupListing, Log, LogBounds, OffsetKey, OffsetRow, StateStoreError,
-    gaps::records_in,
+    deletion_notes, gaps::records_in,
 };
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -101,6 +101,17 @@ pub(crate) fn record(
     // The table of conditions has limits, so the log gets every loss.
     tracing::info!(group = group.map(|it| quoted(&it).to_string()), "{}", describe(env, &loss));
     env.consumer_history.change(Change::Lost(loss, committed_at));
+}
+
+/// The cause of the deletion that has led to the present start of a log. `None` for compaction, which is no loss.
+pub(crate) fn cause_of_deletion(log: &dyn Log, start: Offset) -> Option<LossCause> {
+    match deletion_notes(log).cause_of(start) {
+        Some(DeletedBy::Retention) => Some(LossCause::Retention),
+        Some(DeletedBy::DiskLimit) => Some(LossCause::DiskLimit),
+        Some(DeletedBy::Request) => Some(LossCause::Request),
+        Some(DeletedBy::Compaction) => None,
+        None => Some(LossCause::Unknown),
+    }
 }
 
 /// Records the unread records behind offsets that have expired. The caller must then [`store`] them.

@@ -23,7 +23,10 @@ pub use self::{
     topic::{DELETION_PROTECTION, TIMESTAMP_DIFFERENCE, TOPIC},
 };
 
-use crate::value::{Kind, Valid, Value};
+use crate::{
+    test_defaults::test_default,
+    value::{Kind, Valid, Value},
+};
 
 /// A setting: one row of the tables.
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +64,7 @@ impl Setting {
 
     /// The default, if it has one.
     pub fn default_value(&self) -> Option<Value> {
-        self.default.and_then(|text| self.kind.parse(text).ok())
+        test_default(self).or_else(|| self.kind.parse(self.default?).ok())
     }
 
     /// Finds a setting by its name or an alias.
@@ -221,6 +224,8 @@ mod tests {
             ("log.retention.hours", "log.retention.hours INT default=168"),
             ("log.retention.minutes", "log.retention.minutes INT default=null"),
             ("log.retention.ms", "log.retention.ms LONG default=null"),
+            // Ottla has a limit for the partitions of all topics.
+            ("num.partitions", "num.partitions INT default=1 valid=[1,...]"),
             // Kafka also accepts classes of others.
             ("authorizer.class.name", "authorizer.class.name STRING default= valid=non-null string"),
             // Kafka checks this when it reads the value.

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use ottla_records::{Compression, Level, LogId, TimestampType};
-use ottla_storage::{Compaction, CompactionScope, LogSettings, Tiering};
+use ottla_storage::{BuiltIn, Compaction, CompactionScope, LogSettings, Tiering};
 
 use super::{TopicSettings, awaited_groups};
 use crate::{
@@ -47,6 +47,8 @@ pub struct EffectiveTopicSettings {
     pub retention_bytes: Option<u64>,
     /// `retention.ms`. `None` if nothing is deleted, like `retention_bytes`.
     pub retention_age: Option<Duration>,
+    /// Whether nobody has set `retention.ms` and `delete.retention.ms`.
+    pub built_in: BuiltIn,
     /// The broker's `log.retention.paused`. The logs then get neither limit.
     pub is_retention_paused: bool,
     /// Whether old records may be deleted: `cleanup.policy` has `delete`.
@@ -91,6 +93,10 @@ impl TopicSettings {
             tiering: tiering::of(&values).filter(|_| !values.is_compacted()),
             retention_bytes: limit("retention.bytes"),
             retention_age: limit("retention.ms").map(Duration::from_millis),
+            built_in: BuiltIn {
+                retention: values.is_built_in("retention.ms"),
+                tombstones: values.is_built_in("delete.retention.ms"),
+            },
             is_retention_paused: broker.is_retention_paused,
             deletes_old_records,
             takes_dead_letters: values.boolean(DEAD_LETTERS_ENABLE),
@@ -103,6 +109,11 @@ impl TopicSettings {
 }
 
 impl EffectiveTopicSettings {
+    /// Whether records expire by a `retention.ms` that nobody has set.
+    pub fn has_built_in_retention(&self) -> bool {
+        self.built_in.retention && self.retention_age.is_some()
+    }
+
     /// The settings for the log of a partition. `topic` is the topic's name.
     pub fn log_settings(&self, topic: &str, partition: usize, log: LogId) -> LogSettings {
         // Each log begins its segments earlier by a time of its own.
@@ -117,6 +128,7 @@ impl EffectiveTopicSettings {
             index_interval_bytes: self.index_interval_bytes,
             retention_bytes: self.retention_bytes.filter(|_| !self.is_retention_paused),
             retention_age: self.retention_age.filter(|_| !self.is_retention_paused),
+            built_in: self.built_in,
             compaction: self.compaction,
             tiering: self.tiering,
             kept_from: is_held.then_some(ottla_records::Offset(0)),
@@ -162,6 +174,16 @@ pub(crate) struct Resolved<'a> {
 impl Resolved<'_> {
     pub(super) fn is_compacted(&self) -> bool {
         self.has("cleanup.policy", "compact") && self.topic.viewed_name().is_none()
+    }
+
+    /// Whether nobody has chosen the value of a setting. The broker itself gives a default dead-letter topic the retention of its
+    /// source, so the built-in value is no choice there.
+    fn is_built_in(&self, name: &'static str) -> bool {
+        let Some(setting) = Setting::find(TOPIC, name) else { return false };
+        match self.topic.given(name) {
+            Some(own) => self.topic.letter_group().is_some() && Some(own) == setting.default_value().as_ref(),
+            None => from_broker(setting, self.broker).is_none(),
+        }
     }
 
     /// As in Kafka 3.9, the limit for both directions applies to a direction that is unlimited.

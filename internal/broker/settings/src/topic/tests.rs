@@ -170,6 +170,18 @@ fn the_minimum_compaction_lag_must_not_exceed_the_maximum() {
 }
 
 #[test]
+fn a_retention_is_built_in_only_while_nobody_has_set_it() {
+    let week = ("retention.ms", "604800000");
+    let letters = (crate::LETTER_GROUP, "mails");
+    let is_built_in = |own: &[(&str, &str)], broker| topic(own).resolve(broker).built_in.retention;
+    let plain = BrokerSettings::default();
+    let own = [&[][..], &[week], &[week, letters], &[("retention.ms", "1"), letters]];
+    assert_eq!(own.map(|it| is_built_in(it, &plain)), [true, false, true, false]);
+    let set = broker(&[("log.retention.hours", "168")]);
+    assert!(!is_built_in(&[], &set));
+}
+
+#[test]
 fn a_topic_without_settings_has_kafkas_defaults() {
     let effective = topic(&[]).resolve(&BrokerSettings::default());
     let week = Duration::from_secs(7 * 24 * 3600);
@@ -177,6 +189,7 @@ fn a_topic_without_settings_has_kafkas_defaults() {
         compaction: None,
         name: "t-0".into(),
         retention_age: Some(week),
+        built_in: ottla_storage::BuiltIn { retention: true, tombstones: true },
         kept_from: None,
         is_expendable: true,
         ..LogSettings::default()

@@ -117,6 +117,19 @@ rows! {
         found_after_start: false,
         command: Command::client("ottla group list"),
     }
+    EXPIRED_RECORDS_WAIT {
+        code: "expired-records-wait",
+        severity: Warning,
+        meaning: "the [built-in retention](../use/retention.md#the-built-in-retention-waits-for-readers) keeps expired \
+                  records for a reader, or has stopped keeping tombstones for it. The message names the reader",
+        what: "A topic has expired records that a reader still waits for.",
+        why: "The built-in retention waits for at most 30 days, and only while the disk has space. The reader then \
+              loses the records.",
+        fix: "Let the reader catch up, or retry or discard the dead letters. Delete a group that nobody needs. To keep \
+              the records longer, give the topic a longer retention.ms. This lists the groups:",
+        found_after_start: true,
+        command: Command::client("ottla group list"),
+    }
     RETENTION_FAILS {
         code: "retention-fails",
         severity: Warning,

@@ -12,7 +12,8 @@ rows! {
                   than the group's usual pause, and the group or queue makes no progress in their partition. It ends \
                   only with progress",
         what: "A group or a queue makes no progress, while records wait.",
-        why: "Its consumers have stopped, hang, or keep failing on one record.",
+        why: "Its consumers have stopped, hang, keep failing on one record, or wait for a transaction that holds their \
+              offsets.",
         fix: "Start the consumers, or read their logs. This shows the members:",
         found_after_start: true,
         command: DESCRIBE,
@@ -75,8 +76,8 @@ rows! {
         meaning: "a group is not catching up, and its unread records have used three quarters of a limit of retention, \
                   of the disk or of the offsets",
         what: "A group or a queue will soon lose records that it has not read.",
-        why: "Retention does not wait for consumers. The disk limit waits only for queues, and for groups that had a \
-              member in the last 25 hours.",
+        why: "A retention that somebody has set does not wait for consumers, and the built-in one waits only a week for a \
+              stopped group. The disk limit waits only for queues, and for groups that had a member in the last 25 hours.",
         fix: "Let the consumers catch up, raise the limit, or name the group in the topic's retention.wait.for.groups. \
               This shows the lag:",
         found_after_start: true,

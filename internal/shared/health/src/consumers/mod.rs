@@ -25,3 +25,5 @@ const HOUR: i64 = 60 * MINUTE;
 pub const DAY_MS: i64 = 24 * HOUR;
 /// A loss or a stopped group is a warning for this long. A daily check still sees it.
 pub const WARNING_MS: i64 = 25 * HOUR;
+/// A mirror reads its source as a group whose id begins with this.
+pub const MIRROR_SOURCE_GROUP: &str = "ottla-mirror.";

@@ -39,6 +39,8 @@ pub struct Cleanable {
     tombstones_end: Option<Offset>,
     now: TimestampMs,
     last_stable: Offset,
+    /// Readers wait for the tombstones from this offset on.
+    awaited: Offset,
 }
 
 impl Cleanable {
@@ -74,7 +76,13 @@ impl Cleanable {
             tombstones_end: None,
             now,
             last_stable,
+            awaited: last_stable,
         })
+    }
+
+    /// No round becomes due for the expired tombstones of a segment until readers have passed that segment.
+    pub fn with_readers_at(self, awaited: Offset) -> Self {
+        Self { awaited, ..self }
     }
 
     /// Makes a round due for the [pending](crate::TombstoneSearch::pending) offsets. If only some of them may be cleaned yet, the
@@ -128,7 +136,7 @@ impl Cleanable {
 
     /// Whether a tombstone or a marker of the segment may go.
     fn has_expired(&self, segment: &SegmentSummary) -> bool {
-        match segment.horizon {
+        match segment.horizon.filter(|_| segment.offsets.end <= self.awaited) {
             Some(AFTER_NEXT_RECORD) => segment.offsets.end < self.last_stable,
             horizon => horizon.is_some_and(|horizon| horizon <= self.now),
         }

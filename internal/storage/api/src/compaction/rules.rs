@@ -1,7 +1,8 @@
 //! Which records and markers stay. The batches of a round come here in order, from the start of the log.
 //!
 //! - A record goes if a later one has the same key. In a view, only a tombstone counts as such. Records without a key stay.
-//! - A tombstone gets a delete horizon once the earlier values of its key are gone, and goes after that time (KIP-534).
+//! - A tombstone gets a delete horizon once the earlier values of its key are gone, and goes after that time (KIP-534),
+//!   unless a reader waits for it.
 //! - A marker gets a delete horizon when all records of its transaction are gone.
 //! - The last record or marker of the log stays, as in Kafka. Some clients fail if the log ends with an empty batch.
 //!   If it is an expired tombstone, it goes when another record follows. If nothing else stays, the log start moves past it.
@@ -35,6 +36,8 @@ pub struct CompactionRules {
     delete_retention: Duration,
     /// The last offset of the log.
     last: Offset,
+    /// Readers wait for the tombstones from this offset on.
+    tombstones_end: Offset,
     /// The producers whose current transaction keeps records.
     with_records: HashSet<ProducerId>,
     /// For each record of the current batch, whether it stays.
@@ -52,13 +55,14 @@ enum Remainder {
 }
 
 impl CompactionRules {
-    /// `last` is the last offset of the log.
+    /// `last` is the last offset of the log. The tombstones from `tombstones_end` on stay.
     pub fn new(
         mut keys: KeyMap,
         filter: RecordFilter,
         now: WallTime,
         delete_retention: Duration,
         last: Offset,
+        tombstones_end: Offset,
     ) -> Self {
         keys.flush();
         Self {
@@ -67,6 +71,7 @@ impl CompactionRules {
             now,
             delete_retention,
             last,
+            tombstones_end,
             with_records: HashSet::new(),
             kept: Vec::new(),
             remainder: Remainder::Nothing,
@@ -98,7 +103,9 @@ impl CompactionRules {
     ) -> Result<Option<KeptBatch>, UnreadableBatch> {
         let header = batch.header();
         let horizon = header.has_delete_horizon().then_some(header.base_timestamp);
-        let is_expired = is_mapped && horizon.is_some_and(|horizon| horizon <= self.now.earliest);
+        let is_awaited = !header.is_control() && header.next_offset() > self.tombstones_end;
+        let is_expired =
+            is_mapped && !is_awaited && horizon.is_some_and(|horizon| horizon <= self.now.earliest);
         self.kept.clear();
         let retention = if header.is_control() {
             let is_needed = self.with_records.remove(&header.producer_id);
@@ -172,6 +179,15 @@ mod tests {
     }
 
     #[test]
+    fn an_expired_tombstone_keeps_its_horizon_while_a_reader_waits_for_it() {
+        let horizon = |end| {
+            let mut rules = CompactionRules { tombstones_end: Offset(end), ..rules(6, 2, 2) };
+            rules.apply(&tombstone(Some(1))).unwrap().map(|kept| kept.horizon)
+        };
+        assert_eq!([5, 6].map(horizon), [Some(Some(TimestampMs(1))), None]);
+    }
+
+    #[test]
     fn a_jump_of_the_clock_removes_no_tombstone_early() {
         let horizon = |batch| rules(6, 10, 20).apply(&batch).unwrap().map(|kept| kept.horizon.unwrap().0);
         assert_eq!(horizon(tombstone(None)), Some(20));
@@ -193,7 +209,7 @@ mod tests {
         let keys =
             KeyMap::new(&(Offset(0)..Offset(mapped_end)), crate::CompactionScope::AllRecords, 1000, &[0; 16]);
         let now = WallTime { earliest: TimestampMs(earliest), latest: TimestampMs(latest) };
-        CompactionRules::new(keys, filter(), now, Duration::ZERO, Offset(9))
+        CompactionRules::new(keys, filter(), now, Duration::ZERO, Offset(9), Offset(10))
     }
 
     /// A batch at offset 5.

@@ -7,6 +7,8 @@
 //!
 //! A new cluster gets `schema.sql`, and then the same migrations.
 
+use ottla_storage::Arrival;
+
 use super::{
     blobs::layout::{self, exists},
     connection::{Connection, sql},
@@ -52,7 +54,7 @@ pub(super) async fn create_cluster(connection: &Connection, schema: &Schema) -> 
              IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = '{schema}') THEN CREATE SCHEMA \"{schema}\"; END IF;
              IF NOT EXISTS (SELECT FROM pg_tables WHERE schemaname = '{schema}' AND tablename = 'counter') THEN
                  {}
-                 INSERT INTO fact VALUES ('search_path', ''), ('allow_new_tables', ''), ('allow_change_tables', '');
+                 INSERT INTO fact VALUES ('search_path', ''), ('allow_new_tables', ''), ('allow_change_tables', ''), ('allow_arrival_table', '');
              END IF;
          END $create$; COMMIT",
         include_str!("schema.sql"),
@@ -130,6 +132,19 @@ fn migrations() -> Vec<Migration> {
             locks: "LOCK TABLE group_offset;",
             statements: include_str!("changes.sql").into(),
             consent: Some("allow_change_tables"),
+            needs_owners: false,
+        },
+        // Added in 0.8.0.
+        Migration {
+            is_done: exists("arrival"),
+            locks: "",
+            statements: format!(
+                "{} INSERT INTO arrival SELECT id, {}, 1000 * (extract(epoch FROM now())::bigint - {}) FROM log;",
+                include_str!("arrival.sql"),
+                i64::MAX,
+                Arrival::AGE_AT_UPGRADE.as_secs()
+            ),
+            consent: Some("allow_arrival_table"),
             needs_owners: false,
         },
     ]

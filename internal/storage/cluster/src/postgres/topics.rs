@@ -9,9 +9,9 @@
 use std::collections::BTreeMap;
 
 use async_trait::async_trait;
-use ottla_records::{LogId, ProducerId, TopicId};
+use ottla_records::{LogId, Offset, ProducerId, TimestampMs, TopicId};
 use ottla_storage::{
-    CreateTopicError, NewTopic, ProducerIdBlock, StateStoreError, TopicRow, TopicState, TopicStore,
+    Arrival, CreateTopicError, NewTopic, ProducerIdBlock, StateStoreError, TopicRow, TopicState, TopicStore,
 };
 use tokio_postgres::Row;
 
@@ -176,7 +176,8 @@ impl TopicStore for Postgres {
         );
         let delete = sql!(
             "WITH gone AS (DELETE FROM log WHERE topic = ANY($1) RETURNING id, cut),
-             queued AS (INSERT INTO deleted_log SELECT id FROM gone WHERE cut > 0)
+             queued AS (INSERT INTO deleted_log SELECT id FROM gone WHERE cut > 0),
+             forgotten AS (DELETE FROM arrival WHERE log IN (SELECT id FROM gone))
              UPDATE topic SET deleted_at = now(), changed = (SELECT value FROM counter WHERE name = 'topics')
              WHERE id = ANY($1) AND deleted_at IS NULL RETURNING id",
             column(&ids, |id| id.0.to_vec()),
@@ -187,6 +188,38 @@ impl TopicStore for Postgres {
     async fn drop_deleted(&self, id: TopicId) -> Result<(), StateStoreError> {
         self.change(vec![sql!("DELETE FROM topic WHERE id = $1 AND deleted_at IS NOT NULL", id.0.to_vec())])
             .await
+    }
+
+    async fn arrivals(&self, logs: Vec<LogId>) -> Result<Vec<Arrival>, StateStoreError> {
+        let query = sql!(
+            "SELECT log, end_offset, arrived_at FROM arrival WHERE log = ANY($1) ORDER BY log, end_offset",
+            column(&logs, |log| log.0.cast_signed()),
+        );
+        Ok(column(&self.read(query).await?, |row| Arrival {
+            log: LogId(row.get::<_, i64>(0).cast_unsigned()),
+            end: Offset(row.get(1)),
+            at: TimestampMs(row.get(2)),
+        }))
+    }
+
+    async fn change_arrivals(
+        &self,
+        removed: Vec<Arrival>,
+        added: Vec<Arrival>,
+    ) -> Result<(), StateStoreError> {
+        let remove = sql!(
+            "DELETE FROM arrival USING unnest($1::bigint[], $2::bigint[]) old(id, old_end) WHERE log = id AND end_offset = old_end",
+            column(&removed, |it| it.log.0.cast_signed()),
+            column(&removed, |it| it.end.0),
+        );
+        let add = sql!(
+            "INSERT INTO arrival SELECT * FROM unnest($1::bigint[], $2::bigint[], $3::bigint[]) new(log, end_offset, arrived_at)
+             WHERE EXISTS (SELECT FROM log WHERE id = new.log) ON CONFLICT DO NOTHING",
+            column(&added, |it| it.log.0.cast_signed()),
+            column(&added, |it| it.end.0),
+            column(&added, |it| it.at.0),
+        );
+        self.change(vec![remove, add]).await
     }
 
     async fn reserve_producer_ids(

@@ -31,8 +31,11 @@ impl Upkeep {
             return UNPREDICTABLE;
         }
         let age_ms = if newest.0 < 0 { 0 } else { self.time.wall().0.saturating_sub(newest.0) };
-        (settings.retention_age.unwrap_or(Duration::MAX))
-            .saturating_sub(Duration::from_millis(age_ms.max(0).cast_unsigned()))
+        let retention = settings.retention_age.unwrap_or(Duration::MAX);
+        let rest = retention.checked_sub(Duration::from_millis(age_ms.max(0).cast_unsigned()));
+        // The built-in retention keeps records that have arrived with old timestamps.
+        rest.unwrap_or(if settings.built_in.retention { retention } else { Duration::ZERO })
+            .saturating_add(settings.arrival_delay())
             .saturating_add(self.options.retention_interval)
             .saturating_add(state.logs.deletion_delay())
     }

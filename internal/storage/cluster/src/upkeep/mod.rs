@@ -40,7 +40,12 @@ use parking_lot::Mutex;
 
 pub(crate) use self::{compact::Cleaning, damage::LoadedFindings, erase::Heads, retention::delete_records};
 use crate::{
-    bucket::Bucket, cache::Cache, incarnation::Incarnation, meta::Lost, options::Options, read::Reader,
+    bucket::Bucket,
+    cache::Cache,
+    incarnation::Incarnation,
+    meta::{Database, Lost},
+    options::Options,
+    read::Reader,
     state::State,
 };
 
@@ -55,6 +60,7 @@ pub(crate) struct Upkeep {
     pub(crate) random: Arc<dyn Random>,
     pub(crate) conditions: Conditions,
     pub(crate) reader: Arc<Reader>,
+    pub(crate) database: Arc<dyn Database>,
     /// The memory that merges and compaction share.
     pub(crate) merging: Budget,
     pub(crate) cleaning: Cleaning,

@@ -5,7 +5,7 @@ use std::{convert::Infallible, time::Duration};
 use ottla_health::catalogue::RETENTION_FAILS;
 use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{
-    AppendError, DeletedBy, DeletionNotes, Log, LogSettings, ReadError, TimeJudge, TimeQuery,
+    AppendError, DeletedBy, DeletionNotes, Log, LogSettings, ReadError, TimeQuery,
     compaction::retention_period, conditions::Case, deletion_notes, limit_of_age, log_deletion,
 };
 use tokio::time::sleep;
@@ -24,6 +24,8 @@ const LOGS_AT_ONCE: usize = 250;
 const SEGMENTS_AT_ONCE: usize = 4;
 /// Segments in the database are smaller.
 const SMALL_SEGMENTS_AT_ONCE: usize = 32;
+/// A smaller log waits for its readers even in a full database, because its deletion would not help.
+const SPARED_BYTES: u64 = 1 << 20;
 
 /// The time by which retention and compaction judge a segment. Records without a timestamp go by the time of its writing.
 pub(super) fn time_of(row: &SegmentRow) -> TimestampMs {
@@ -39,6 +41,8 @@ pub(super) fn expire_together(a: &SegmentRow, b: &SegmentRow, retention_age: Opt
 struct Limit {
     /// Older records go.
     time: Option<TimestampMs>,
+    /// Only the records before this offset go because of their age.
+    expirable_end: Offset,
     /// So many bytes may go.
     excess: Option<u64>,
     /// The length of the segments from which that follows.
@@ -50,9 +54,15 @@ struct Limit {
 }
 
 impl Limit {
-    fn new(content: &Content, settings: &LogSettings, time: &TimeJudge) -> Self {
+    fn new(upkeep: &Upkeep, content: &Content, settings: &LogSettings, notes: &DeletionNotes) -> Self {
+        // Postgres tells its free space to nobody, so the waiting for readers ends only when it has none.
+        let is_short = upkeep.database.is_full() && content.size() > SPARED_BYTES;
         Self {
-            time: settings.retention_age.map(|age| limit_of_age(time, age)),
+            time: settings.retention_age.map(|age| limit_of_age(&upkeep.time, age)),
+            expirable_end: match is_short {
+                true => settings.expirable_end_without_readers(notes),
+                false => settings.expirable_end(notes),
+            },
             excess: settings.retention_bytes.and_then(|kept| content.size().checked_sub(kept)),
             segment_bytes: content.segment_bytes,
             kept_from: settings.kept_from,
@@ -67,7 +77,8 @@ impl Limit {
             return false;
         }
         let excess = self.excess.and_then(|excess| excess.checked_sub(size.into()));
-        let goes = excess.is_some() || newest.zip(self.time).is_some_and(|(newest, limit)| newest < limit);
+        let is_old = newest.zip(self.time).is_some_and(|(newest, limit)| newest < limit);
+        let goes = excess.is_some() || (is_old && end <= self.expirable_end);
         if goes {
             self.start = self.start.max(end);
             self.excess = excess;
@@ -124,7 +135,8 @@ async fn expire(
         let state = upkeep.state.read();
         for log in logs {
             let Some((content, opened)) = state.logs.get(*log).zip(state.open.get(*log)) else { continue };
-            let limit = Limit::new(content, &opened.settings.lock(), &upkeep.time);
+            let notes = DeletionNotes::in_traffic(&opened.traffic);
+            let limit = Limit::new(upkeep, content, &opened.settings.lock(), notes);
             if content.start < content.end && (limit.time.is_some() || limit.excess.is_some()) {
                 queries
                     .extend((content.start < content.cut).then(|| SegmentQuery::after(*log, content.start)));

@@ -160,7 +160,7 @@ async fn a_role_with_only_grants_joins_tables_that_need_no_migration() {
 async fn a_publication_stops_the_start_until_the_operator_allows_the_new_tables() {
     for tables in ["ALL TABLES", "TABLE blob, chunk"] {
         let (site, observer) = old_site(&format!("CREATE PUBLICATION copy FOR {tables}")).await;
-        for fact in ["allow_new_tables", "allow_change_tables"] {
+        for fact in ["allow_new_tables", "allow_change_tables", "allow_arrival_table"] {
             let refused = refusal(&site, "ottla").await;
             assert!(refused.contains("publication") && refused.contains(fact), "{refused}");
             assert_eq!([observer.sql(ADDED).await, observer.sql(FORMAT).await], ["0", "1"]);

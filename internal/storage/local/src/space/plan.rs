@@ -10,6 +10,7 @@
 //! | 32.5 GiB | 75 % of the limit is used | Eviction removes the oldest tiered segments that the bucket has. Deleted records wait only a minute for their cut. |
 //! | 15 GiB | 5 % of the disk before the limit, or earlier at 1/5 of the disk (4 GiB at most) | Downloads stop. |
 //! | varies * | a copy of the unsorted records would reach the next row | Sorting copies one step at a time. |
+//! | 11.3 GiB | two steps before the limit, but at least 2 GiB, or 1/4 of a small disk | The built-in retention stops waiting for readers. |
 //! | 10.6 GiB * | one step before the limit | Retention deletes the oldest expendable records. |
 //! | 10 GiB * | the limit | The remover hurries, and sorting frees dead records. The topics with the largest backlogs take no records. |
 //! | 5 GiB * | half of the space above the limit | A large segment is shortened even with the newest records. Other logs stop waiting for a transaction or a backlog. |
@@ -75,6 +76,7 @@ pub(crate) struct RecordUsage {
 pub(crate) struct Plan {
     pub(crate) sort: SortPlan,
     pub(crate) evict: EvictionPlan,
+    pub(crate) waiting: WaitingPlan,
     pub(crate) delete: Option<DeletionPlan>,
     /// Whether the limit may wait for a transaction or a compaction.
     pub(crate) can_wait: bool,
@@ -116,6 +118,16 @@ pub(crate) struct EvictionPlan {
     pub(crate) waiting_max: u64,
     /// The remover hurries if temporary files hold more than this.
     pub(crate) temporary_max: u64,
+}
+
+/// When the built-in retention stops waiting for readers, in bytes.
+pub(crate) struct WaitingPlan {
+    /// This much must become free.
+    pub(crate) missing_bytes: u64,
+    /// The logs with the fewest awaited records keep this much together, because their deletion would not help.
+    pub(crate) spared_bytes: u64,
+    /// The next check comes when the logs have grown by this much.
+    pub(crate) step_bytes: u64,
 }
 
 /// How to keep `log.retention.disk.percent`, in bytes.
@@ -165,6 +177,7 @@ impl DiskUsage {
             holds_backlog: size > 0 && evict.excess == 0,
             kept_pages_max: (free / 16).min(256 << 20),
             evict,
+            waiting: self.waiting(),
             delete: None,
             can_wait: free > size / 32,
             compaction_free_min,
@@ -190,6 +203,19 @@ impl DiskUsage {
         let excess = used.saturating_sub(limit / 100 * 75);
         let step_bytes = (room / 16).max(URGENT_BYTES_MIN);
         EvictionPlan { excess, room, step_bytes, waiting_max: room / 4, temporary_max: self.free / 4 }
+    }
+
+    fn waiting(self) -> WaitingPlan {
+        let margin = (self.size / 4).min(2 << 30);
+        let limit = self.size / 100 * self.percent.map_or(100, u64::from);
+        let above_limit = self.size.saturating_sub(limit);
+        let free_min = margin.max(above_limit + limit.min(above_limit) / 8);
+        let free = self.free.saturating_add(self.freeing);
+        WaitingPlan {
+            missing_bytes: free_min.saturating_sub(free),
+            spared_bytes: margin / 64,
+            step_bytes: (free.saturating_sub(free_min) / 2).max(margin / 8).max(URGENT_BYTES_MIN),
+        }
     }
 
     fn deletion(self, percent: u8, records: RecordUsage, plan: &Plan) -> DeletionPlan {

@@ -37,6 +37,8 @@ struct State {
     segment_sizes: Option<SegmentSizes>,
     /// `None` without a bucket.
     tiered: Option<TieredGrowth>,
+    /// The growth that causes a check while readers keep expired records. `None` while they keep none.
+    waiting_step_bytes: Option<u64>,
     /// Whether eviction waits for a base in the bucket.
     base_wanted: bool,
     stopped: bool,
@@ -92,7 +94,8 @@ impl RetentionQueue {
     pub(crate) fn add_growth(&self, bytes: u64) {
         let mut state = self.state.lock();
         state.grown_bytes += bytes;
-        if state.grown_bytes > state.tiered.map_or(u64::MAX, |it| it.step_bytes).min(state.step_bytes) {
+        let steps = state.tiered.map(|it| it.step_bytes).into_iter().chain(state.waiting_step_bytes);
+        if state.grown_bytes > steps.fold(state.step_bytes, u64::min) {
             state.grown_bytes = 0;
             state.disk = true;
             self.wake.notify_one();
@@ -104,6 +107,10 @@ impl RetentionQueue {
         let mut state = self.state.lock();
         state.step_bytes = step_bytes;
         state.segment_sizes = segment_sizes;
+    }
+
+    pub(crate) fn watch_waiting(&self, step_bytes: Option<u64>) {
+        self.state.lock().waiting_step_bytes = step_bytes;
     }
 
     pub(crate) fn limit_tiered_growth(&self, growth: TieredGrowth) {
@@ -209,7 +216,8 @@ impl RetentionSchedule {
             self.last = now;
             queue.check_all();
         }
-        if self.watches_disk && now >= self.last_disk + DISK_INTERVAL {
+        let watches_disk = || self.watches_disk || queue.state.lock().waiting_step_bytes.is_some();
+        if now >= self.last_disk + DISK_INTERVAL && watches_disk() {
             self.last_disk = now;
             queue.check_disk();
         }

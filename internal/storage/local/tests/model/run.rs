@@ -55,10 +55,7 @@ pub fn settings(log: usize) -> LogSettings {
         index_interval_bytes: 1024,
         retention_bytes: RETENTION[log],
         retention_age: RETENTION_AGE[log],
-        kept_from: None,
-        is_expendable: false,
-        tiering: None,
-        compaction: None,
+        ..LogSettings::default()
     }
 }
 

@@ -11,6 +11,7 @@
 //! Architecture invariant: this module reads no wall clock, and knows only the ids of logs.
 
 mod adoption;
+mod arrivals;
 pub(crate) mod catalog_tables;
 mod check;
 mod erasure;

@@ -8,6 +8,7 @@ use std::path::Path;
 use rusqlite::Connection;
 
 use super::{
+    arrivals,
     erasure::MARK_ZEROED,
     error::StateError,
     pages::{APPLICATION_ID, TRAILERS_VERSION},
@@ -258,6 +259,7 @@ pub(super) fn migrate(db: &Connection, version: usize, has_trailers: bool) -> ru
         db.execute_batch(QUEUES)?;
     }
     add_registry(db)?;
+    arrivals::add_table(db)?;
     if version == 0 {
         db.execute_batch(MARK_ZEROED)?;
     }

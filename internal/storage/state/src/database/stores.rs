@@ -8,16 +8,18 @@ use std::collections::BTreeMap;
 use async_trait::async_trait;
 use ottla_records::{LogId, ProducerId, TimestampMs, TopicId};
 use ottla_storage::{
-    BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, GroupChange, GroupListing,
-    GroupStore, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore, OffsetTopic,
-    PendingRecord, ProducerIdBlock, QueueChange, QueueStore, Route, RouteSummary, SchemaChange, SchemaRow,
-    SchemaStore, SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner, ShareKey,
-    ShareRow, StateStoreError, StoredGroup, StoredSettings, TopicRow, TopicStore, TransactionChange,
-    TransactionRow, TransactionStore,
+    Arrival, BoxFuture, CreateTopicError, Expirable, Expired, ExpiringGroups, Expiry, GroupChange,
+    GroupListing, GroupStore, NewTopic, OffsetCursor, OffsetKey, OffsetPage, OffsetRow, OffsetStore,
+    OffsetTopic, PendingRecord, ProducerIdBlock, QueueChange, QueueStore, Route, RouteSummary, SchemaChange,
+    SchemaRow, SchemaStore, SecurityChange, SecurityRows, SecurityStore, SettingStore, SettingsOwner,
+    ShareKey, ShareRow, StateStoreError, StoredGroup, StoredSettings, TopicRow, TopicStore,
+    TransactionChange, TransactionRow, TransactionStore,
 };
 use rusqlite::Connection;
 
-use super::{StateDb, expiry, groups, offsets, queues, registry, security, settings, topics, transactions};
+use super::{
+    StateDb, arrivals, expiry, groups, offsets, queues, registry, security, settings, topics, transactions,
+};
 
 #[async_trait]
 impl TopicStore for StateDb {
@@ -62,6 +64,18 @@ impl TopicStore for StateDb {
 
     async fn drop_deleted(&self, id: TopicId) -> Result<(), StateStoreError> {
         self.delete(move |db| topics::drop_deleted(db, id)).await
+    }
+
+    async fn arrivals(&self, logs: Vec<LogId>) -> Result<Vec<Arrival>, StateStoreError> {
+        self.read(move |db| arrivals::of_logs(db, &logs)).await
+    }
+
+    async fn change_arrivals(
+        &self,
+        removed: Vec<Arrival>,
+        added: Vec<Arrival>,
+    ) -> Result<(), StateStoreError> {
+        self.request(move |db| arrivals::change(db, &removed, &added)).await
     }
 
     async fn reserve_producer_ids(

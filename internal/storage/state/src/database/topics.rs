@@ -10,6 +10,7 @@ use ottla_storage::{NewTopic, ProducerIdBlock, TopicRow, TopicState};
 use rusqlite::{Connection, params};
 
 use super::{
+    arrivals,
     error::RequestError,
     statements::{first_value, run},
 };
@@ -143,6 +144,7 @@ pub(crate) fn mark_deleting(db: &Connection, id: TopicId) -> Result<bool, Reques
     let marked = db
         .prepare_cached("UPDATE topics SET state = 'deleting' WHERE id = ?1 AND state = 'live'")?
         .execute([id.0])?;
+    arrivals::remove_of_topic(db, id)?;
     Ok(marked > 0)
 }
 

@@ -5,7 +5,11 @@ use std::{collections::BTreeSet, fmt, path::PathBuf};
 use ottla_records::LogId;
 
 /// Each table, and what the loss of its rows means. The other tables have lines of their own.
-const MEANINGS: [(&[&str], &str); 10] = [
+const MEANINGS: [(&[&str], &str); 11] = [
+    (
+        &["arrivals"],
+        "the times at which records arrived may be lost, so the built-in retention may keep them a week longer",
+    ),
     (
         &["topic_settings"],
         "settings of topics may be lost or outdated, including schedules and schema validation",

@@ -70,7 +70,7 @@ impl Table {
     fn owns_stray(&self, row: &Row) -> bool {
         match (self.name.as_str(), &row.values[..]) {
             // The entries of some indexes have the same types.
-            ("meta" | "transaction_partitions" | "bucket_objects", _) => false,
+            ("meta" | "transaction_partitions" | "bucket_objects" | "arrivals", _) => false,
             ("topics", [.., Value::Text(state)]) if state != "live" && state != "deleting" => false,
             _ => self.fits(row),
         }

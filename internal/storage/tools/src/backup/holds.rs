@@ -1,6 +1,6 @@
 //! Finds how far the readers have come for which a topic waits, in the state database of a copy.
 //!
-//! A running broker finds the same offsets in the engine's `queues/retention.rs`. A reader without a position keeps everything.
+//! A running broker finds the same offsets in the engine's `lag/review/readers.rs`. A reader without a position keeps everything.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Reads where a group stands in the partitions that this broker leads.
+//! Reads where a group stands in its partitions.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -127,7 +127,6 @@ pub(super) async fn read(
         let members = Members::load(broker, settings, group).await?;
         add_fetches(broker, &mut positions, members, key, fetches);
     }
-    positions.retain(|it| !it.topic.is_internal && broker.ownership().leads(it.log()));
     Ok(GroupPositions { positions, given_lag_in })
 }
 

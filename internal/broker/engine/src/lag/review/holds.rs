@@ -1,159 +1,216 @@
-//! Tells the disk limit which records queues and live groups still wait for, and names the group if the limit refuses a topic.
-//!
-//! A group is live if it had a member in the last 25 hours. The stored rows tell that, so a restart changes nothing.
+//! Tells the logs which records to keep for their [readers](super::readers), and names the readers that cost space.
 
-use std::{
-    collections::{HashMap, hash_map::Entry},
-    sync::Arc,
-    time::Duration,
+use std::{collections::HashMap, sync::Arc, time::Duration};
+
+use ottla_health::{
+    Case, Named,
+    catalogue::{BACKLOG_FILLS_DISK, EXPIRED_RECORDS_WAIT},
+    consumers::time_span,
+    shortened,
 };
-
-use ottla_health::{Case, Named, catalogue::BACKLOG_FILLS_DISK, consumers::WARNING_MS, shortened};
-use ottla_records::{LogId, Offset, TimestampMs};
+use ottla_records::{LogId, Offset, TopicId};
 use ottla_storage::{
-    GroupKind, GroupListing, StateStoreError, conditions::Conditions, deletion_notes, gaps::records_in,
-    reader_position,
+    ARRIVALS_PER_RETENTION, Arrival, BuiltInHolds, Clock, Log, StateStoreError, conditions::Conditions,
+    deletion_notes, gaps::records_in, limit_of_age,
 };
+use tokio::time::timeout;
 
 use super::{
-    group_positions::{GroupPosition, Members, PositionKind},
-    reviewer::Reviewer,
+    arrivals::Arrivals,
+    readers::{Reader, Readers},
 };
 use crate::{
-    Topic, Topics,
-    consumers::history::PairKey,
-    groups::{Subscription, last_member_left_at},
+    Env, Topic, Topics,
+    settings::WaitLimits,
+    topics::read::{Unread, first_unread},
 };
 
-const LIVE_TIME: Duration = Duration::from_millis(WARNING_MS as u64);
+/// The arrivals of this many logs are in memory at a time.
+const LOGS_AT_ONCE: usize = 200;
+/// A log that only compaction shortens gets this many arrivals while a tombstone can wait.
+const ARRIVALS_PER_WAIT: u32 = 30;
+/// Before it names a reader, a review reads at most this many partitions of a topic, each for at most this long.
+const READS_PER_TOPIC: usize = 3;
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// For each log with readers: the first offset that one of them waits for, and that reader.
-#[derive(Default)]
-pub(super) struct DiskHolds(HashMap<LogId, (Offset, Arc<str>)>);
+/// The ends of the logs before a review has read any position. Later records stay until the next one, because a new reader may want them.
+pub(super) struct Ends(HashMap<LogId, Offset>);
 
-impl DiskHolds {
-    /// Ends a complete review of these topics. Returns whether the limit refuses any of them.
-    pub(super) fn publish(&self, topics: &Topics, conditions: &Conditions) -> bool {
-        for log in topics.all().flat_map(|it| &it.partitions) {
-            deletion_notes(&**log).set_hold(self.0.get(&log.id()).map_or(Offset(i64::MAX), |it| it.0));
-        }
-        let cases = Vec::from_iter(topics.all().filter_map(|topic| self.refusal(topic)));
-        let refuses = !cases.is_empty();
-        conditions.set(&BACKLOG_FILLS_DISK, cases);
-        refuses
+/// A reader for which a log keeps expired records.
+struct Overdue<'a> {
+    log: &'a Arc<dyn Log>,
+    position: Offset,
+    reader: &'a Reader,
+    /// Until the waiting for its first record ends.
+    left_ms: i64,
+}
+
+impl Ends {
+    pub(super) fn of(topics: &Topics) -> Self {
+        let logs = topics.all().flat_map(|it| &it.partitions);
+        Self(logs.map(|log| (log.id(), log.bounds().high_watermark.max(Offset::ZERO))).collect())
     }
 
-    /// Names the group that is furthest behind in a refused topic.
-    fn refusal(&self, topic: &Topic) -> Option<Case> {
-        let refused = topic.partitions.iter().filter(|log| deletion_notes(&***log).is_refused());
-        let lags = refused.filter_map(|log| {
-            let (hold, group) = self.0.get(&log.id())?;
-            let bounds = log.bounds();
-            Some((records_in(&**log, bounds.log_start.max(*hold)..bounds.high_watermark), group))
-        });
-        let (_, group) = lags.max()?;
-        let detail = format!("group {} has not read its records", shortened(group));
-        let case = Case::new(&format!("topic {}", topic.name), &detail).with_argument(group);
-        Some(case.naming(Named::Topic(topic.name.to_string())).naming(Named::Group(group.to_string())))
-    }
-
-    fn lower(&mut self, log: LogId, offset: Offset, group: &Arc<str>) {
-        match self.0.entry(log) {
-            Entry::Occupied(known) if known.get().0 <= offset => {}
-            entry => drop(entry.insert_entry((offset, group.clone()))),
-        }
+    fn before(&self, log: LogId, position: Option<Offset>) -> Offset {
+        self.0[&log].min(position.unwrap_or(Offset(i64::MAX)))
     }
 }
 
-impl Reviewer<'_> {
-    /// Holds the records that a group waits for. Returns `false` if the limit does not wait for the group.
-    ///
-    /// In a topic that the group reads, a partition without a known position keeps everything. A topic to which no member subscribes
-    /// any more counts for 25 hours after its last commit. A queue also waits for its open dead letters.
-    pub(super) async fn hold_records(
-        &self,
-        group: &GroupListing,
-        positions: &[GroupPosition],
-        holds: &mut DiskHolds,
-    ) -> Result<bool, StateStoreError> {
-        let env = self.broker.env();
-        let topics = self.broker.topics();
-        let mut read = HashMap::new();
-        let mut offsets = HashMap::new();
-        let mut fetchers = Vec::new();
-        if group.kind == Some(GroupKind::Share) {
-            for row in env.storage.groups().shares(&group.id, None).await? {
-                let Some(topic) = topics.with_id(row.key.partition.topic) else { continue };
-                read.insert(topic.id, topic);
-                offsets
-                    .extend(topic.partition(row.key.partition.partition.0).map(|log| (log.id(), row.start)));
-            }
-            for (log, start) in self.broker.delivery().open_starts(&group.id).await? {
-                holds.lower(log, start, &group.id);
-            }
-        } else if group.has_members || self.had_members_lately(group, positions).await? {
-            read.extend(positions.iter().map(|it| (it.topic.id, &it.topic)));
-            let commits = positions.iter().any(|it| it.committed_at().is_some());
-            let known = positions.iter().filter(|it| !commits || it.committed_at().is_some());
-            offsets.extend(known.filter_map(|it| Some((it.log().id(), self.held_offset(group, it)?))));
-            if let Some(members) = Members::load(self.broker, &self.settings, group).await? {
-                if let Subscription::Topics(names) = &members.subscription {
-                    let recent =
-                        positions.iter().filter(|it| it.committed_at().is_some_and(|at| self.is_recent(at)));
-                    read = recent.map(|it| (it.topic.id, &it.topic)).collect();
-                    read.extend(names.iter().filter_map(|it| topics.named(it)).map(|it| (it.id, it)));
-                }
-                // A fetch may be that of another consumer. So it counts only in a group that would otherwise keep everything for ever.
-                if !commits {
-                    fetchers = members.fetchers;
-                }
-            }
-        } else {
-            return Ok(false);
+/// Returns whether the limit refuses any topic.
+pub(super) fn hold_for_disk_limit(topics: &Topics, readers: &Readers, conditions: &Conditions) -> bool {
+    let live = |log: &Arc<dyn Log>| readers.of(log.id())?.live.as_ref();
+    let mut cases = Vec::new();
+    for topic in topics.all() {
+        for log in &topic.partitions {
+            deletion_notes(&**log).set_hold(live(log).map_or(Offset(i64::MAX), |it| it.0));
         }
-        let now = env.clock.monotonic();
-        for log in read.values().filter(|it| !it.is_internal).flat_map(|it| &it.partitions) {
-            let fetched = || env.fetch_positions.furthest(log.id(), &fetchers, now, &|_| true);
-            let offset = offsets.get(&log.id()).copied().or_else(fetched);
-            let offset = reader_position(offset, None, log.bounds().high_watermark);
-            holds.lower(log.id(), offset.unwrap_or(Offset::ZERO), &group.id);
+        let refused = topic.partitions.iter().filter(|log| deletion_notes(&***log).is_refused());
+        let lags = refused.filter_map(|log| {
+            let (hold, reader) = live(log)?;
+            let bounds = log.bounds();
+            Some((records_in(&**log, bounds.log_start.max(*hold)..bounds.high_watermark), reader.group()?))
+        });
+        if let Some((_, group)) = lags.max() {
+            let detail = format!("group {} has not read its records", shortened(group));
+            cases.push(case(topic, Some(group), &detail).with_argument(group));
         }
-        Ok(true)
     }
+    let refuses = !cases.is_empty();
+    conditions.set(&BACKLOG_FILLS_DISK, cases);
+    refuses
+}
 
-    async fn had_members_lately(
-        &self,
-        group: &GroupListing,
-        positions: &[GroupPosition],
-    ) -> Result<bool, StateStoreError> {
-        if positions.is_empty() || group.protocol_type.is_empty() {
-            return Ok(false);
+/// Releases the records that the named readers have passed. A topic that has changed since `topics` keeps everything.
+pub(super) fn hold_for_named_readers(
+    env: &Env,
+    topics: &Topics,
+    present: &Topics,
+    readers: &Readers,
+    ends: &Ends,
+) {
+    let is_unchanged =
+        |topic: &&Arc<Topic>| present.with_id(topic.id).is_some_and(|it| Arc::ptr_eq(it, topic));
+    let logs =
+        topics.all().filter(|it| it.waits_for_readers()).filter(is_unchanged).flat_map(|it| &it.partitions);
+    let first = |log: LogId| ends.before(log, readers.of(log).and_then(|it| it.named));
+    env.reader_holds.release(logs.map(|log| (log, first(log.id()))).collect());
+}
+
+/// Notes the arrivals in the logs that this broker leads, and tells them what the built-in retention may delete.
+pub(super) async fn hold_for_built_in_retention(env: &Env, topics: &Topics, readers: &Readers, ends: &Ends) {
+    let mut overdue = HashMap::new();
+    let logs =
+        Vec::from_iter(topics.all().flat_map(|topic| topic.partitions.iter().map(move |log| (topic, log))));
+    for page in logs.chunks(LOGS_AT_ONCE) {
+        if let Err(error) = hold_page(env, page, readers, ends, &mut overdue).await {
+            return env.conditions.set_unknown(&EXPIRED_RECORDS_WAIT, &error);
         }
-        let Some(stored) = self.broker.storage().groups().load_group(&group.id).await? else {
-            return Ok(false);
+    }
+    let mut cases = Vec::new();
+    for topic in topics.all() {
+        if let Some(overdue) = overdue.remove(&topic.id) {
+            cases.extend(name_reader(topic, overdue).await);
+        }
+    }
+    env.conditions.set(&EXPIRED_RECORDS_WAIT, cases);
+}
+
+async fn hold_page<'a>(
+    env: &Env,
+    page: &[(&Arc<Topic>, &'a Arc<dyn Log>)],
+    readers: &'a Readers,
+    ends: &Ends,
+    overdue: &mut HashMap<TopicId, Vec<Overdue<'a>>>,
+) -> Result<(), StateStoreError> {
+    let store = env.storage.topics();
+    let (led, foreign): (Vec<_>, Vec<_>) =
+        page.iter().copied().partition(|(_, log)| env.ownership.leads(log));
+    foreign.iter().for_each(|(_, log)| deletion_notes(&***log).set_built_in_holds(BuiltInHolds::KEEP_ALL));
+    let stored = match led.is_empty() {
+        true => Vec::new(),
+        false => store.arrivals(led.iter().map(|(_, log)| log.id()).collect()).await?,
+    };
+    let wait_max = WaitLimits::built_in().max;
+    let mut removed = Vec::new();
+    let mut added = Vec::new();
+    for (topic, log) in led {
+        let id = log.id();
+        let stored =
+            &stored[stored.partition_point(|it| it.log < id)..stored.partition_point(|it| it.log <= id)];
+        let bounds = log.bounds();
+        let Some((age, interval)) = built_in_age(topic, wait_max) else {
+            deletion_notes(&**log).set_built_in_holds(BuiltInHolds::KEEP_ALL);
+            removed.extend(stored);
+            continue;
         };
-        let commits = positions.iter().filter_map(GroupPosition::committed_at);
-        // Release 0.6 has not stored the time for KIP-848 groups.
-        let left_at = last_member_left_at(&stored.row).or_else(|| commits.max());
-        Ok(!stored.members.is_empty() || left_at.is_none_or(|it| self.is_recent(it)))
-    }
-
-    fn is_recent(&self, time: TimestampMs) -> bool {
-        self.broker.time().now_for_age(LIVE_TIME).0.saturating_sub(time.0) < WARNING_MS
-    }
-
-    /// A committed position counts from the next record on. Otherwise a transaction's marker would hold its whole segment.
-    fn held_offset(&self, group: &GroupListing, position: &GroupPosition) -> Option<Offset> {
-        match position.kind {
-            PositionKind::Committed { offset, .. } => {
-                let known = self.tracked.get(&PairKey::of_log(&group.id, position.log().id()));
-                let unmoved = known.filter(|it| it.wait.work() == offset.0);
-                Some(unmoved.map_or(offset, |it| offset.max(Offset(it.empty_until))))
-            }
-            PositionKind::Fetching(offset)
-            | PositionKind::Fetched(offset)
-            | PositionKind::Queue { start: offset, .. } => Some(offset),
-            PositionKind::Uncommitted { .. } => None,
+        if bounds.high_watermark.0 < 0 {
+            continue;
         }
+        let mut arrivals = Arrivals::new(stored, bounds.high_watermark);
+        let given_up_before = limit_of_age(&env.time, age + wait_max);
+        let given_up = arrivals.end_at(given_up_before);
+        let young = arrivals.end_at(limit_of_age(&env.time, age));
+        let waiting = readers.of(id);
+        let awaited = ends.before(id, waiting.and_then(|it| it.any)).max(given_up);
+        deletion_notes(&**log).set_built_in_holds(BuiltInHolds { young, awaited });
+
+        // A compacted log may have no tombstone for its reader, and keeps little for it. So only the end of that waiting is reported.
+        let reported_end = if topic.settings.has_built_in_retention() { young } else { given_up };
+        if let Some((position, reader)) = waiting.and_then(|it| it.known.as_ref())
+            && (bounds.log_start..reported_end).contains(position)
+        {
+            let left_ms = arrivals.time_of(*position).map_or(0, |at| at.0.saturating_sub(given_up_before.0));
+            overdue.entry(topic.id).or_default().push(Overdue { log, position: *position, reader, left_ms });
+        }
+        arrivals.renew(id, bounds, given_up, env.time.wall(), interval);
+        let lacks = |all: &[Arrival], it: &Arrival| all.binary_search(it).is_err();
+        removed.extend(stored.iter().filter(|it| lacks(&arrivals.0, it)));
+        added.extend(arrivals.0.iter().filter(|it| lacks(stored, it)));
     }
+    if !removed.is_empty() || !added.is_empty() {
+        // The next review tries again. A store that takes no changes has a condition of its own.
+        let _ = store.change_arrivals(removed, added).await;
+    }
+    Ok(())
+}
+
+/// The age at which a record or a tombstone of a topic expires, if that is built in, and the time between two arrivals.
+fn built_in_age(topic: &Topic, wait_max: Duration) -> Option<(Duration, Duration)> {
+    let settings = &topic.settings;
+    match (settings.retention_age.filter(|_| settings.built_in.retention), settings.compaction) {
+        (Some(age), _) => Some((age, age / ARRIVALS_PER_RETENTION)),
+        // The view of a compacted topic has its tombstones.
+        (None, compaction) if settings.built_in.tombstones && (compaction.is_some() || topic.is_view()) => {
+            Some((compaction.map_or(Duration::ZERO, |it| it.delete_retention), wait_max / ARRIVALS_PER_WAIT))
+        }
+        (None, _) => None,
+    }
+}
+
+/// Names the reader that is furthest behind. One that has only markers and aborted records before it needs no name.
+async fn name_reader(topic: &Topic, mut overdue: Vec<Overdue<'_>>) -> Option<Case> {
+    overdue.sort_by_key(|it| it.left_ms);
+    for Overdue { log, position, reader, left_ms } in overdue.into_iter().take(READS_PER_TOPIC) {
+        let young = deletion_notes(&**log).built_in_holds().young;
+        let found =
+            timeout(READ_TIMEOUT, first_unread(log, position..young.min(log.bounds().last_stable))).await;
+        if matches!(found, Ok(Unread::NotBefore(_))) {
+            continue;
+        }
+        let detail = match left_ms {
+            _ if !topic.settings.has_built_in_retention() => {
+                format!("tombstones no longer wait, although {reader}")
+            }
+            ..1000 => format!("{reader}; retention can delete the oldest at any moment"),
+            _ => format!("{reader}; retention deletes the oldest in {}", time_span(left_ms)),
+        };
+        return Some(case(topic, reader.group(), &detail));
+    }
+    None
+}
+
+fn case(topic: &Topic, group: Option<&Arc<str>>, detail: &str) -> Case {
+    let case =
+        Case::new(&format!("topic {}", topic.name), &detail).naming(Named::Topic(topic.name.to_string()));
+    group.into_iter().fold(case, |case, group| case.naming(Named::Group(group.to_string())))
 }

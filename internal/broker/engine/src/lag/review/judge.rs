@@ -16,7 +16,7 @@ use super::{
     group_positions::{GroupPosition, Members, PositionKind},
     observe::Observed,
     pass::{Facts, Results},
-    reviewer::{Reviewer, TRACKED_BYTES, cause_of_deletion},
+    reviewer::{Reviewer, TRACKED_BYTES},
 };
 use crate::{
     Topic,
@@ -25,7 +25,7 @@ use crate::{
         history::{Change, LossCause, PairKey},
     },
     settings::awaited_groups,
-    topics::losses::{self, Count},
+    topics::losses::{self, Count, cause_of_deletion},
 };
 
 /// A consumer that runs fetches at least this often.
@@ -181,8 +181,13 @@ impl Reviewer<'_> {
             return Limits::default();
         }
         let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
+        // `expired-records-wait` tells when that waiting ends.
+        let is_awaited = settings.built_in.retention && (is_queue || group.has_members);
         Limits {
-            retention_ms: settings.retention_age.filter(|_| !settings.is_retention_paused).map(ms),
+            retention_ms: settings
+                .retention_age
+                .filter(|_| !settings.is_retention_paused && !is_awaited)
+                .map(ms),
             retention_bytes: settings.retention_bytes.filter(|_| !settings.is_retention_paused),
             // `risk` replaces the number.
             disk_bytes: (settings.deletes_old_records
@@ -207,8 +212,13 @@ impl Reviewer<'_> {
         let size = position.log().size();
         let offsets =
             records_in(&**position.log(), bounds.log_start..bounds.high_watermark).max(1).unsigned_abs();
+        // The built-in retention ignores old timestamps, and waits for a week after a group has stopped.
+        let age_max = match position.topic.settings.built_in.retention {
+            true => tracked.wait.age_ms(facts.now),
+            false => i64::MAX,
+        };
         let backlog = Backlog {
-            age_ms: self.age_ms(tracked.timestamp),
+            age_ms: self.age_ms(tracked.timestamp).map(|it| it.min(age_max)),
             least_age_ms: tracked.least_age_ms,
             bytes: (u128::from(size) * observation.lag() as u128 / u128::from(offsets)) as u64,
         };

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `reviewer` | one pass over all groups |
 //! | `pass` | the facts that it reads, and its results |
-//! | `group_positions` | where a group stands in the partitions that this broker leads |
+//! | `group_positions` | where a group stands in its partitions |
 //! | `observe` | observes a group in one partition, and counts what it has lost there |
 //! | `judge` | applies the rules to a group in one topic, and records its losses |
 //! | `late_starts` | reports the clients that skip the first records of a topic that was created again |
-//! | `holds` | the records that the disk limit must spare |
+//! | `readers` | who waits for the records of each log |
+//! | `arrivals` | when those records have arrived |
+//! | `holds` | tells retention, compaction and the disk limit which records to keep |
 //! | `cases` | the conditions that follow |
 //!
 //! In a cluster, each broker reviews its own partitions. The consumer history keeps the results across restarts and takeovers.
@@ -16,6 +18,7 @@
 //! Invariant: a consumer learns that its records are gone only after a review has counted them. Otherwise it could commit a later
 //! offset first, and nothing would show the loss. If the review takes too long, the consumer goes on.
 
+mod arrivals;
 mod cases;
 mod group_positions;
 mod holds;
@@ -23,6 +26,7 @@ mod judge;
 mod late_starts;
 mod observe;
 mod pass;
+mod readers;
 mod reviewer;
 
 use std::{
@@ -135,7 +139,8 @@ pub async fn count_losses_first(broker: &Broker, log: &Arc<dyn Log>) {
 /// Waits for a review that begins after this call. Tests need it, because their clocks jump.
 pub async fn review_now(broker: &Broker) {
     let env = broker.env();
-    let request = broker.env().reviews.request();
+    env.reviews.are_all_holds_wanted.store(true, Ordering::Release);
+    let request = env.reviews.request();
     env.timer.review_due.notify_one();
     let _ = env.reviews.served.subscribe().wait_for(|served| *served >= request).await;
 }

@@ -10,12 +10,13 @@ use std::{
 use futures_util::future::join_all;
 use ottla_health::consumers::DAY_MS;
 use ottla_records::{LogId, Offset, TopicId};
-use ottla_storage::{DeletedBy, Log, StateStoreError, deletion_notes};
+use ottla_storage::{StateStoreError, deletion_notes};
+use tokio::time::Instant;
 
 use super::{
     cases::Cases,
     group_positions::{self, Fetches},
-    holds::DiskHolds,
+    holds::{self, Ends},
     pass::{Facts, Results},
 };
 use crate::{
@@ -59,6 +60,8 @@ pub(super) struct Reviewer<'a> {
     next: (Duration, Duration),
     /// The earliest time of a review that only the disk limit wants.
     rested_at: Duration,
+    /// When retention and compaction must next learn who waits.
+    retention_due: Instant,
     /// A checksum of the bounds of all logs at the last review.
     bounds: i64,
 }
@@ -77,6 +80,7 @@ impl<'a> Reviewer<'a> {
             logs_of_members: HashSet::new(),
             next: Default::default(),
             rested_at: Duration::ZERO,
+            retention_due: Instant::now(),
             bounds: 0,
         }
     }
@@ -86,12 +90,14 @@ impl<'a> Reviewer<'a> {
         let usual = Some(self.interval())
             .filter(|it| *it < periodic::CONDITION_CHECKS)
             .unwrap_or(periodic::IDLE_CONSUMER_REVIEW);
+        let usual = usual.min(self.retention_due.saturating_duration_since(Instant::now()));
         self.time_until_holds().map_or(usual, |it| it.min(usual))
     }
 
     pub(super) fn is_due(&self) -> bool {
         let now = self.broker.clock().monotonic();
         now >= self.next.1
+            || Instant::now() >= self.retention_due
             || (now >= self.next.0 && self.bounds_checksum() != self.bounds)
             || self.time_until_holds() == Some(Duration::ZERO)
     }
@@ -103,7 +109,14 @@ impl<'a> Reviewer<'a> {
         let now = self.origin_ms + began.as_millis() as i64;
         let mut results = Results::default();
         env.reviews.are_holds_outdated.store(false, Ordering::Release);
-        let outcome = self.review_groups(now, &mut results).await;
+        let is_for_retention = env.reviews.are_all_holds_wanted.swap(false, Ordering::AcqRel)
+            || Instant::now() >= self.retention_due;
+        let outcome = self.review_groups(now, is_for_retention, &mut results).await;
+        if is_for_retention {
+            let interval = periodic::reader_retention(&env.settings());
+            let pause = if outcome.is_ok() { interval } else { interval.min(periodic::CONDITION_CHECKS) };
+            self.retention_due = Instant::now() + pause.max(results.cost);
+        }
         self.rested_at = began + results.cost;
         // The timer is not exact, and must not miss a turn.
         let earliest = began + results.cost.max(self.interval() / 2);
@@ -135,12 +148,21 @@ impl<'a> Reviewer<'a> {
         periodic::consumer_review(self.stuck_after_ms)
     }
 
-    async fn review_groups(&mut self, now: i64, results: &mut Results) -> Result<Facts, StateStoreError> {
+    async fn review_groups(
+        &mut self,
+        now: i64,
+        is_for_retention: bool,
+        results: &mut Results,
+    ) -> Result<Facts, StateStoreError> {
         let broker = self.broker;
         self.bounds = self.bounds_checksum();
         // Another broker may have counted a loss, or stored a fault, before it handed over a partition.
         let _ = broker.env().consumer_history.synchronize().await;
+        if is_for_retention {
+            broker.env().reader_holds.begin_review();
+        }
         let topics = broker.topics();
+        let ends = is_for_retention.then(|| Ends::of(&topics));
         let stalled = broker.queues.stalled_groups();
         let is_first_count = broker.env().consumer_history.contents().has_no_losses();
         let mut facts = Facts { now, stalled, is_first_count, ..Facts::default() };
@@ -149,7 +171,11 @@ impl<'a> Reviewer<'a> {
         facts.late_starts = broker.env().fetch_positions.late_starts();
         results.has_backlog = !fetches.late.is_empty() || !facts.late_starts.is_empty();
         let mut unlisted: HashSet<_> = fetches.earlier.keys().copied().collect();
-        let mut holds = broker.settings().retention_disk_percent.map(|_| DiskHolds::default());
+        let has_disk_limit = broker.settings().retention_disk_percent.is_some();
+        let mut readers = match has_disk_limit || is_for_retention {
+            true => Some(self.readers_beside_groups(&topics).await?),
+            false => None,
+        };
         let mut stored_groups = StoredGroups::all(broker.storage().groups(), GROUP_PAGE);
         while let Some(mut page) = stored_groups.next_page().await? {
             page.retain(|it| !it.id.starts_with(RESEND_GROUP_PREFIX));
@@ -157,16 +183,17 @@ impl<'a> Reviewer<'a> {
                 page.iter().map(|it| group_positions::read(broker, &self.settings, it, &fetches)),
             );
             for (group, positions) in page.iter().zip(join_all(reading).await) {
-                let group_positions::GroupPositions { positions, given_lag_in } = positions?;
+                let group_positions::GroupPositions { mut positions, given_lag_in } = positions?;
                 if let Some(topic) = given_lag_in {
                     results.cases.add_without_commits(&group.id, &topic);
                 }
-                results.cost += TIME_PER_GROUP + TIME_PER_PARTITION * positions.len() as u32;
-                self.clear_late_starts(group, &facts).await?;
-                let is_spared = match &mut holds {
-                    Some(holds) => self.hold_records(group, &positions, holds).await?,
+                let is_spared = match &mut readers {
+                    Some(readers) => self.add_reader(group, &positions, readers).await?,
                     None => false,
                 };
+                positions.retain(|it| !it.topic.is_internal && broker.ownership().leads(it.log()));
+                results.cost += TIME_PER_GROUP + TIME_PER_PARTITION * positions.len() as u32;
+                self.clear_late_starts(group, &facts).await?;
                 self.judge_group(group, &positions, is_spared, &facts, results).await?;
                 unlisted.remove(&GroupKey::of(&group.id));
             }
@@ -175,7 +202,15 @@ impl<'a> Reviewer<'a> {
         for (key, known) in self.tracked.iter().filter(|(key, _)| unlisted.contains(&key.group())) {
             self.await_member(*key, known, now, results);
         }
-        results.has_backlog |= holds.is_some_and(|it| it.publish(&topics, &broker.env().conditions));
+        results.cases.name_transactions(broker.storage().groups()).await?;
+        let env = broker.env();
+        if let Some(readers) = readers.as_ref().filter(|_| has_disk_limit) {
+            results.has_backlog |= holds::hold_for_disk_limit(&topics, readers, &env.conditions);
+        }
+        if let Some((readers, ends)) = readers.zip(ends) {
+            holds::hold_for_named_readers(env, &topics, &broker.topics(), &readers, &ends);
+            holds::hold_for_built_in_retention(env, &topics, &readers, &ends).await;
+        }
         Ok(facts)
     }
 
@@ -346,16 +381,5 @@ impl<'a> Reviewer<'a> {
         bounds.fold(version as i64, |sum, it| {
             sum.wrapping_mul(31).wrapping_add(it.log_start.0).wrapping_add(it.high_watermark.0)
         })
-    }
-}
-
-/// The cause of the deletion that has led to the present start of a log. `None` for compaction, which is no loss.
-pub(super) fn cause_of_deletion(log: &dyn Log, start: Offset) -> Option<LossCause> {
-    match deletion_notes(log).cause_of(start) {
-        Some(DeletedBy::Retention) => Some(LossCause::Retention),
-        Some(DeletedBy::DiskLimit) => Some(LossCause::DiskLimit),
-        Some(DeletedBy::Request) => Some(LossCause::Request),
-        Some(DeletedBy::Compaction) => None,
-        None => Some(LossCause::Unknown),
     }
 }

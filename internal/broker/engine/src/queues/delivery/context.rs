@@ -42,8 +42,9 @@ pub struct Delivery {
 /// A count of open dead letters in one partition.
 #[derive(Clone, Copy)]
 pub(super) struct Tally {
-    /// It is valid only for the mark with this hash.
+    /// It is valid only for the stored mark with this hash, and while the open letters begin at `start`.
     pub(super) mark_hash: u64,
+    pub(super) start: i64,
     /// The next offset to read.
     pub(super) next: i64,
     pub(super) letters: u64,

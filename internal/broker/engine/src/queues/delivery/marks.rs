@@ -5,7 +5,7 @@
 
 use std::{fmt::Write, mem, ops::Range, sync::Arc};
 
-use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
+use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{OffsetRow, QueueChange, StateStoreError};
 
 use super::context::Delivery;
@@ -162,13 +162,6 @@ impl Delivery {
             }
         }
         Ok(marks)
-    }
-
-    /// For each led partition of a queue's dead-letter topic, the offset before which no letter is open.
-    pub(crate) async fn open_starts(&self, group: &str) -> Result<Vec<(LogId, Offset)>, StateStoreError> {
-        let Some(topic) = self.letter_topic(group).and_then(|it| it.topic) else { return Ok(Vec::new()) };
-        let marks = self.marks(group, &topic).await?;
-        Ok(marks.iter().map(|it| (topic.partitions[it.partition].id(), Offset(it.offsets.start))).collect())
     }
 
     /// Stores a mark and other changes in one commit. The store refuses all of them if somebody else has changed the mark since it

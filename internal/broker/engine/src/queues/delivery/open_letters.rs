@@ -7,7 +7,8 @@ use std::{
 };
 
 use ottla_operator::{Bound, OpenLetters};
-use ottla_records::Record;
+use ottla_records::{LogId, Offset, Record};
+use ottla_storage::{Log, StateStoreError};
 use tokio::{
     sync::OnceCell,
     time::{Instant, timeout_at},
@@ -19,7 +20,14 @@ use super::{
     marks::Mark,
     resend::ResendError,
 };
-use crate::{Topic, consumers::StoredGroups, topics::read::Isolation};
+use crate::{
+    Topic,
+    consumers::StoredGroups,
+    topics::{
+        losses::{self, Count, cause_of_deletion},
+        read::Isolation,
+    },
+};
 
 /// The open letters of all queues that keep them, in the partitions that this broker leads. The coordinator of a queue
 /// adds the letters that wait because their topic cannot take them. It returns by the deadline.
@@ -93,19 +101,19 @@ impl Delivery {
             topic.partitions.iter().filter(|log| self.env.ownership.leads(log)).map(|log| log.bounds()),
         );
         // Most queues have no letters, and need no call to the store.
-        if led.iter().all(|it| it.high_watermark.0 >= 0 && it.log_start == it.high_watermark) {
+        let had_letters = |log: &Arc<dyn Log>| {
+            self.tallies.lock().get(&(group.clone(), log.id())).is_some_and(|it| it.letters > 0)
+        };
+        if led.iter().all(|it| it.high_watermark.0 >= 0 && it.log_start == it.high_watermark)
+            && !topic.partitions.iter().any(had_letters)
+        {
             return (OpenLetters { counted_partitions: led.len(), ..count }, Vec::new());
         }
         let mut bounds = Vec::new();
         let marks = timeout_at(deadline, self.marks(group, topic)).await;
         for mark in marks.into_iter().flatten().flatten() {
             let key = (group.clone(), topic.partitions[mark.partition].id());
-            let mark_hash =
-                BuildHasherDefault::<DefaultHasher>::default().hash_one((mark.offsets.start, &mark.handled));
-            let known = self.tallies.lock().get(&key).copied();
-            let mut tally = known
-                .filter(|it| it.mark_hash == mark_hash && it.next <= mark.offsets.end)
-                .unwrap_or(Tally { mark_hash, next: mark.offsets.start, letters: 0, newest: None });
+            let mut tally = self.tally(group, topic, &mark, deadline).await;
             // The tally shows whether this has reached the end.
             let _ = timeout_at(deadline, self.extend(&mut tally, group, topic, &mark)).await;
             bounds.extend((tally.next > mark.offsets.start).then_some((key.1.0, tally.next)));
@@ -115,6 +123,52 @@ impl Delivery {
             count.counted_partitions += usize::from(tally.next >= mark.offsets.end);
         }
         (OpenLetters { is_partial: count.counted_partitions < led.len(), ..count }, bounds)
+    }
+
+    /// For each partition of a queue's dead-letter topic, the offset before which no letter is open. It is unknown at a follower.
+    pub(crate) async fn first_open_letters(
+        &self,
+        group: &Arc<str>,
+    ) -> Result<BTreeMap<LogId, Option<Offset>>, StateStoreError> {
+        let Some(topic) = self.letter_topic(group).and_then(|it| it.topic) else {
+            return Ok(BTreeMap::new());
+        };
+        let mut firsts = BTreeMap::from_iter(topic.partitions.iter().map(|log| (log.id(), None)));
+        for mark in self.marks(group, &topic).await? {
+            let log = topic.partitions[mark.partition].id();
+            // The topic may also have the letters of other queues.
+            let tally = self.tallies.lock().get(&(group.clone(), log)).copied();
+            let empty = tally.filter(|it| it.letters == 0 && is_valid(it, &mark));
+            firsts.insert(log, Some(Offset(empty.map_or(mark.offsets.start, |it| it.next))));
+        }
+        Ok(firsts)
+    }
+
+    /// The count that the next one can continue. If the log has lost open letters since the last count, this records their loss.
+    async fn tally(&self, group: &Arc<str>, topic: &Topic, mark: &Mark, deadline: Instant) -> Tally {
+        let log = &topic.partitions[mark.partition];
+        let key = (group.clone(), log.id());
+        let known = self.tallies.lock().get(&key).copied();
+        if let Some(known) = known.filter(|it| is_valid(it, mark)) {
+            return known;
+        }
+        let start = mark.offsets.start;
+        let mut tally = Tally { mark_hash: hash_of(mark), start, next: start, letters: 0, newest: None };
+        // While nobody changes the stored mark, only a deletion moves its start.
+        if let Some(known) =
+            known.filter(|it| it.mark_hash == tally.mark_hash && it.start < start && it.letters > 0)
+        {
+            let counted = Mark { offsets: start..known.next.min(mark.offsets.end), ..mark.clone() };
+            let _ = timeout_at(deadline, self.extend(&mut tally, group, topic, &counted)).await;
+            let is_partial = tally.next < counted.offsets.end;
+            let records = if is_partial { 0 } else { known.letters.saturating_sub(tally.letters) };
+            // Another count may have seen the same deletion meanwhile.
+            let is_first = self.tallies.lock().insert(key, tally).is_some_and(|it| it.start == known.start);
+            if let Some(cause) = cause_of_deletion(&**log, log.bounds().log_start).filter(|_| is_first) {
+                losses::record(&self.env, Some(group), topic, cause, Count { records, is_partial }, i64::MAX);
+            }
+        }
+        tally
     }
 
     async fn extend(
@@ -140,4 +194,12 @@ impl Delivery {
         }
         Ok(())
     }
+}
+
+fn hash_of(mark: &Mark) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(&mark.stored)
+}
+
+fn is_valid(tally: &Tally, mark: &Mark) -> bool {
+    tally.mark_hash == hash_of(mark) && tally.start == mark.offsets.start && tally.next <= mark.offsets.end
 }

@@ -51,7 +51,7 @@ impl Source {
         &self.topic.partitions[self.partition as usize]
     }
 
-    /// If retention also waits for groups, `queues/retention.rs` releases the records instead.
+    /// If retention also waits for groups, `lag/review/holds.rs` releases the records instead.
     fn release_before(&self, offset: Offset) {
         if !self.topic.waits_for_readers() {
             self.log().release_before(offset);

@@ -6,6 +6,7 @@ use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{
     Compaction, Log, LogSettings,
     compaction::{Cleanable, CompactionNeed, SegmentSummary},
+    deletion_notes,
 };
 
 use super::{Served, Stop};
@@ -48,7 +49,8 @@ impl<'a> LogPlan<'a> {
         let (newest, oldest) = (|at| Ok(time_of(&segments[at])), |at: usize| Ok(segments[at].oldest_at));
         let Ok(cleanable) =
             Cleanable::new::<Infallible>(&compaction, now, cleanable_end, summaries, newest, oldest);
-        let cleanable = cleanable.with_tombstones(tombstones.clone());
+        let awaited = settings.tombstones_end(deletion_notes(&*served.log));
+        let cleanable = cleanable.with_readers_at(awaited).with_tombstones(tombstones.clone());
         Ok(Self { settings, compaction, now, cleanable_end, segments, cleanable, tombstones })
     }
 

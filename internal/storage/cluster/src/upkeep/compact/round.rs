@@ -11,6 +11,7 @@ use ottla_records::{LeaderEpoch, Offset, TimestampMs};
 use ottla_storage::{
     DeletedBy, Log, LogSettings,
     compaction::{CompactionRules, KeptBatch, KeyMap, RecordFilter},
+    deletion_notes,
 };
 use tokio::{task::spawn_blocking, time::Instant};
 
@@ -81,7 +82,9 @@ pub(super) async fn clean(
     let last = served.look(|content| content.end.plus(-1))?;
     let old = &plan.segments[..plan.segments.partition_point(|row| row.base < mapped_end)];
     let now = upkeep.time.now_for_compaction(&plan.compaction);
-    let mut rules = CompactionRules::new(keys, filter, now, plan.compaction.delete_retention, last);
+    let tombstones_end = plan.settings.tombstones_end(deletion_notes(&*served.log));
+    let mut rules =
+        CompactionRules::new(keys, filter, now, plan.compaction.delete_retention, last, tombstones_end);
     let mut rewrite = Rewrite { settings: &plan.settings, mapped_end, old, new: Vec::new(), kept_bytes: 0 };
     let bytes_before = bytes_of(old);
     let mut bytes_after = 0;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
-    Clock,
+    Clock, DeletionNotes,
     conditions::Case,
     erasure::{is_head_due, is_overdue},
     limit_of_age,
@@ -70,11 +70,13 @@ impl Heads {
         {
             return None;
         }
-        let settings = state.open.get(log)?.settings.lock();
+        let opened = state.open.get(log)?;
+        let settings = opened.settings.lock();
         let may_have_deleted = head.erased_start < content.start && is_head_due(head.erased_at, None, now);
         let may_have_expired = settings.retention_age.is_some_and(|age| {
             head.first_time.is_none_or(|time| is_overdue(time, limit_of_age(&upkeep.time, age)))
                 && content.start < settings.cleanable_end(content.bounds().last_stable)
+                && content.start < settings.expirable_end(DeletionNotes::in_traffic(&opened.traffic))
         });
         (may_have_deleted || may_have_expired).then_some(head)
     }

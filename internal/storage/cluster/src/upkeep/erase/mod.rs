@@ -16,6 +16,7 @@ use ottla_records::{LeaderEpoch, LogId, TimestampMs};
 use ottla_storage::{
     Clock, DeletedBy, Log,
     conditions::Case,
+    deletion_notes,
     erasure::{is_head_due, is_overdue},
     limit_of_age,
 };
@@ -95,7 +96,8 @@ async fn visit(
     }
     if limit.is_some() {
         let (unexpired, _) = segment.first_unexpired(start, limit).await?;
-        let end = unexpired.min(settings.cleanable_end(log.bounds().last_stable));
+        let end = settings.cleanable_end(log.bounds().last_stable);
+        let end = end.min(settings.expirable_end(deletion_notes(log))).min(unexpired);
         if is_served(upkeep, log, head.epoch) {
             expire_before(upkeep, incarnation, vec![(log.clone(), end)], DeletedBy::Retention).await?;
         }

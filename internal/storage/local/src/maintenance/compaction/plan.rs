@@ -6,6 +6,7 @@ use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{
     Clock, Compaction, Log, LogSettings,
     compaction::{Cleanable, CompactionNeed, SegmentSummary},
+    deletion_notes,
 };
 use ottla_storage_files::disk::is_full;
 
@@ -99,6 +100,7 @@ impl Cleaner {
             |at| self.readers.segment_time(log, &segments[at].segment),
             |at| self.readers.first_time(log, &segments[at].segment),
         )?
+        .with_readers_at(settings.tombstones_end(deletion_notes(&**log)))
         .with_tombstones(self.pending_tombstones(log));
         // Recovery could still truncate the segments that are newer than the last checkpoint.
         let need = cleanable.need(checkpointed.unwrap_or(Offset::ZERO));

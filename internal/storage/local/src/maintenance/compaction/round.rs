@@ -94,7 +94,9 @@ impl Cleaner {
         let bytes_before = segments.iter().map(|it| it.segment.len()).sum::<u64>();
         let mut bytes_after = 0;
         let last = log.bounds().high_watermark.plus(-1);
-        let rules = CompactionRules::new(keys, filter, now, compaction.delete_retention, last);
+        let tombstones_end = settings.tombstones_end(deletion_notes(&**log));
+        let rules =
+            CompactionRules::new(keys, filter, now, compaction.delete_retention, last, tombstones_end);
         let mut rewrite =
             Rewrite { cleaner: self, log, settings, rules, kind, mapped_end, segments: segments.into() };
         while let Some(base) = rewrite.segments.front().map(|first| first.segment.base()) {

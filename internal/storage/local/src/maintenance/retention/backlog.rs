@@ -3,9 +3,12 @@
 use std::{collections::HashMap, sync::Arc};
 
 use ottla_records::Offset;
-use ottla_storage::{Log, deletion_notes, gaps::records_in};
+use ottla_storage::{Log, deletion_notes};
 
-use super::oldest::{SIZE_CLASS_FACTOR, topic_of};
+use super::{
+    oldest::{SIZE_CLASS_FACTOR, topic_of},
+    waiting::bytes_of,
+};
 use crate::{log::LocalLog, space::DeletionPlan};
 
 /// The first offset that the limit must spare. While the broker has not said, that is the start of the log.
@@ -13,12 +16,9 @@ pub(super) fn hold(log: &LocalLog) -> Offset {
     deletion_notes(log).hold().unwrap_or(Offset::ZERO).max(log.bounds().log_start)
 }
 
-/// Estimates the size of the records from the hold on, as if all records had the same size.
+/// The size of the records from the hold on.
 pub(super) fn backlog_bytes(log: &LocalLog) -> u64 {
-    let bounds = log.bounds();
-    let unread = records_in(log, hold(log)..bounds.high_watermark).unsigned_abs();
-    let all = records_in(log, bounds.log_start..bounds.high_watermark).unsigned_abs().max(unread).max(1);
-    (u128::from(log.size()) * u128::from(unread) / u128::from(all)) as u64
+    bytes_of(log, hold(log)..log.bounds().high_watermark)
 }
 
 /// Decides which logs take records, if `used` bytes stay on the disk.

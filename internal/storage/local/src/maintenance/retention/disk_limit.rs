@@ -37,7 +37,7 @@ pub(crate) struct DiskLimit {
     /// Their directory may be a mount of its own.
     files: Arc<SegmentFiles>,
     /// The most that the disk may hold, in percent of its size.
-    percent: u8,
+    pub(super) percent: u8,
     clock: Arc<dyn Clock>,
     conditions: Conditions,
     recent: Option<RecentDeletions>,

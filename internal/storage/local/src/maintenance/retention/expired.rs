@@ -37,7 +37,7 @@ pub(super) struct Snapshot {
     pub(super) log_start: Offset,
     /// The offset after the last record in a segment.
     flushed_end: Offset,
-    high_watermark: Offset,
+    pub(super) high_watermark: Offset,
 }
 
 impl Snapshot {
@@ -68,6 +68,11 @@ impl Snapshot {
         };
         let candidates = self.segments.len().saturating_sub(usize::from(self.unsorted.is_none()));
         self.segments[..candidates].iter().take_while(goes).count()
+    }
+
+    /// The offset after the records of a segment.
+    pub(super) fn segment_end(&self, at: usize) -> Offset {
+        self.segments.get(at + 1).map_or(self.flushed_end, |next| next.base())
     }
 
     /// The unsorted records, if they come next after `count` segments.

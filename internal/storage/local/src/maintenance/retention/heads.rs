@@ -9,6 +9,7 @@ use ottla_records::{LogId, Offset, TimestampMs};
 use ottla_storage::{
     Clock, Log,
     conditions::{Case, catalogue::RETENTION_FAILS},
+    deletion_notes,
     erasure::{is_expired, is_head_due, is_overdue},
     limit_of_age,
 };
@@ -205,7 +206,7 @@ impl Retention {
     fn expired_end(&self, log: &LocalLog) -> io::Result<Option<Offset>> {
         let settings = log.settings();
         let bounds = log.bounds();
-        let end = settings.cleanable_end(bounds.last_stable);
+        let end = settings.cleanable_end(bounds.last_stable).min(settings.expirable_end(deletion_notes(log)));
         let Some(age) = settings.retention_age.filter(|_| end > bounds.log_start) else { return Ok(None) };
         // The judge has seen the timestamps of all batches before `end` by now.
         let limit = limit_of_age(&self.time, age);

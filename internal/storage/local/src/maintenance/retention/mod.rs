@@ -9,6 +9,7 @@
 //! segment, so that it can be removed too. Only [`heads`] and [`large_segments`] delete a part of a segment. Unsorted records go batch by batch.
 //!
 //! The same thread runs [`eviction`], which frees space without deleting records, and so comes before the limit.
+//! So does the end of the [`waiting`] for readers, which deletes only expired records.
 
 mod backlog;
 mod disk_limit;
@@ -19,6 +20,7 @@ mod heads;
 mod holes;
 mod large_segments;
 mod oldest;
+mod waiting;
 
 use std::{
     io,
@@ -108,6 +110,7 @@ impl Retention {
                     // A failure has raised its condition.
                     let _ = self.erase_heads(Erase::Due);
                     self.prune_times();
+                    self.end_waiting_if_short();
                 }
                 Work::Erase(done) => drop(done.send(self.erase_heads(Erase::Deleted))),
                 Work::Remove(logs) => {
@@ -132,19 +135,32 @@ impl Retention {
             self.roll_if_due(&log);
             self.close_for_local_retention(&log);
             failing.extend(self.heads.has_failed(log.id()).then(|| log.name()));
-            if let Expired::Before(start) | Expired::Everything(start) = self.expired(&log, &mut failing) {
-                let settings = log.settings();
-                let start = start.min(settings.kept_from.unwrap_or(start));
-                if settings.kept_from.is_none() || start > log.bounds().log_start {
-                    moves.push(self.move_log_start(log, start, settings.retention_names()));
-                }
-            }
+            let expirable_end = log.settings().expirable_end(deletion_notes(&*log));
+            moves.extend(self.expire(log, expirable_end, &mut failing));
         }
         let still_fails = |case: &Case| {
             [SETTING, TIERING].contains(&&*case.subject) || failing.iter().any(|name| **name == case.subject)
         };
         self.conditions.retain(&RETENTION_FAILS, &still_fails);
         self.finish(moves);
+    }
+
+    /// Moves the start of a log over the records that it no longer keeps. `retention.ms` stops at `expirable_end`.
+    fn expire(
+        &self,
+        log: Arc<LocalLog>,
+        expirable_end: Offset,
+        failing: &mut Vec<Arc<str>>,
+    ) -> Option<LogStartMove> {
+        let (Expired::Before(start) | Expired::Everything(start)) =
+            self.expired(&log, expirable_end, failing)
+        else {
+            return None;
+        };
+        let settings = log.settings();
+        let start = start.min(settings.kept_from.unwrap_or(start));
+        (settings.kept_from.is_none() || start > log.bounds().log_start)
+            .then(|| self.move_log_start(log, start, settings.retention_names()))
     }
 
     /// Removes the cached times of the segments that are gone.
@@ -173,7 +189,7 @@ impl Retention {
     }
 
     /// Decides which records of a log are not kept any more. Adds its name to `failing` if their age is unknown.
-    fn expired(&self, log: &Arc<LocalLog>, failing: &mut Vec<Arc<str>>) -> Expired {
+    fn expired(&self, log: &Arc<LocalLog>, expirable_end: Offset, failing: &mut Vec<Arc<str>>) -> Expired {
         let settings = log.settings();
         let state = expired::Snapshot::of(log);
         let mut count = settings.retention_bytes.map_or(0, |keep| state.beyond_size(keep));
@@ -183,7 +199,9 @@ impl Retention {
         };
         // The judge has seen the timestamps of all batches in `state` by now.
         let limit = settings.retention_age.map(|age| limit_of_age(&self.time, age));
-        while let Some((segment, limit)) = state.segments.get(count).zip(limit) {
+        while let Some((segment, limit)) = state.segments.get(count).zip(limit)
+            && state.segment_end(count) <= expirable_end
+        {
             match self.readers.is_older(log, segment, limit) {
                 Ok(true) => count += 1,
                 Ok(false) => break,
@@ -196,8 +214,9 @@ impl Retention {
             }
         }
         // The records of the tail belong to the active segment.
+        let tail_limit = limit.filter(|_| state.high_watermark <= expirable_end);
         let is_all_old = settings.retention_bytes == Some(0)
-            || (count == state.segments.len() && limit.is_some() && state.tail_time < limit);
+            || (count == state.segments.len() && tail_limit.is_some() && state.tail_time < tail_limit);
         let mut kept_by = state.segments.get(count).map_or(state.tail_time, |it| it.newest_timestamp());
         let mut expired =
             state.expired(count.min(state.segments.len().saturating_sub(1)), is_all_old, EMPTIED_BYTES);
@@ -208,7 +227,7 @@ impl Retention {
             let first = rest.start;
             let surplus =
                 settings.retention_bytes.map_or(0, |keep| state.unflushed_bytes.saturating_sub(keep));
-            let walked = self.choose_unsorted(&mut rest, limit, surplus).map(|time| kept_by = time);
+            let walked = self.choose_unsorted(&mut rest, tail_limit, surplus).map(|time| kept_by = time);
             // The files of sorted batches may vanish.
             if let Err(error) = walked
                 && !RemoteError::is_not_local(&error)
@@ -258,6 +277,7 @@ impl Retention {
 
     fn check_disk(&mut self) {
         let left = self.evict_segments();
+        self.end_waiting_if_short();
         self.keep_disk_below_limit(left.waiting_bytes);
         self.cleaner.files.sealed.space.is_wanted.fetch_or(left.needs_sorting, Ordering::AcqRel);
     }

@@ -17,9 +17,9 @@ use std::{
 use async_trait::async_trait;
 use ottla_records::{LogId, ProducerId, TopicId};
 use ottla_storage::{
-    AccessMark, Clock, CreateTopicError, Disk, IfMarked, NewTopic, ProducerIdBlock, SchemaChange, SchemaKey,
-    SchemaRow, SchemaStore, SecurityChange, SecurityRows, SecurityStore, StateStoreError, TopicRow,
-    TopicStore, conditions::Conditions,
+    AccessMark, Arrival, Clock, CreateTopicError, Disk, IfMarked, NewTopic, ProducerIdBlock, SchemaChange,
+    SchemaKey, SchemaRow, SchemaStore, SecurityChange, SecurityRows, SecurityStore, StateStoreError,
+    TopicRow, TopicStore, conditions::Conditions,
 };
 use ottla_storage_files::{
     data_dir::{ACCESS_FILE, read_access},
@@ -165,6 +165,18 @@ impl TopicStore for ListingStores {
 
     async fn drop_deleted(&self, id: TopicId) -> Result<(), StateStoreError> {
         self.state.drop_deleted(id).await
+    }
+
+    async fn arrivals(&self, logs: Vec<LogId>) -> Result<Vec<Arrival>, StateStoreError> {
+        self.state.arrivals(logs).await
+    }
+
+    async fn change_arrivals(
+        &self,
+        removed: Vec<Arrival>,
+        added: Vec<Arrival>,
+    ) -> Result<(), StateStoreError> {
+        self.state.change_arrivals(removed, added).await
     }
 
     async fn reserve_producer_ids(
