@@ -234,9 +234,11 @@ Restored topic big as of [..]: partitions 2, offsets 12000, groups 0.",
 fn deleted_records_come_back_and_outlast_retention() {
     let site = Site::new(&[]);
     let time = site.change(
-        r#"ottla topic create aged --set deletion.protection.enable=true; ottla topic create large --set retention.bytes=1000
-        ottla topic create young; echo a | ottla produce young
-        echo "{\"value\":\"old\",\"timestamp\":$(($(date +%s) - 156 * 3600))000}" | ottla produce aged --json
+        r#"ottla topic create aged --set deletion.protection.enable=true --set retention.ms=7d; ottla topic create large --set retention.bytes=1000
+        ottla topic create young
+        for topic in aged young; do
+            echo "{\"value\":\"old\",\"timestamp\":$(($(date +%s) - 156 * 3600))000}" | ottla produce $topic --json
+        done
         seq 1000 | ottla produce large"#,
     );
     site.change("ottla topic delete-records large --before end --yes");
@@ -251,7 +253,7 @@ fn deleted_records_come_back_and_outlast_retention() {
         "ottla: topic large exists, so the command needs a time
   [..]--at TIME[..]
 retention.ms is -1 now, because it could delete restored records within a day. To put it back, run
-  ottla topic alter aged2 --unset retention.ms
+  ottla topic alter aged2 --set retention.ms=604800000
 Restored topic aged2 [..]
 deletion.protection.enable\ttrue
 retention.ms\t-1

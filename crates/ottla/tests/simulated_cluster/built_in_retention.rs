@@ -326,6 +326,29 @@ fn a_retention_that_somebody_has_set_waits_for_nobody() {
 }
 
 #[test]
+fn a_member_without_a_commit_and_an_mqtt_session_keep_their_records_and_the_sessions_loss_is_reported() {
+    simulate(1, |_| {
+        let mut world = World::new(false);
+        let mut device = world.device();
+        device.subscribe("lamp", 1);
+        device.disconnect();
+        Client::connect(world.broker().mqtt_address(), &Hello::new("switch"))
+            .publish(&Message::new("lamp", "on", 1));
+        world.create("orders", json!({}));
+        world.produce("orders", "k", Some(b"v"), 0);
+        world.skip(7 * DAY - HOUR);
+        world.visit("billing", "orders");
+        world.skip(10 * HOUR);
+        assert_eq!(["orders", "mqtt"].map(|it| world.start_of(it)), [0, 0]);
+        world.skip(30 * DAY);
+        world.broker().review_groups();
+        assert_eq!(["orders", "mqtt"].map(|it| world.start_of(it)), [1, 1]);
+        let lost = "topic mqtt: retention has deleted an unknown number of records of topic mqtt";
+        assert_eq!(world.broker().measured("records-lost"), [lost]);
+    });
+}
+
+#[test]
 fn a_tombstone_waits_for_a_stopped_group_but_its_value_does_not() {
     for is_cluster in [false, true] {
         simulate(1, |_| {

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ottla_engine::{consumers::mqtt_backlogs::MqttBacklogs, services::periodic};
+use ottla_engine::{
+    consumers::mqtt_backlogs::MqttBacklogs, lag::review::note_loss_of_mqtt, services::periodic,
+};
 use ottla_mqtt_protocol::names::SHARED;
 use ottla_records::{LogId, Offset};
 use tokio::time::{Instant, sleep};
@@ -17,6 +19,8 @@ use crate::{
 /// The pause is at least this many times as long as a search. An old result only keeps records longer.
 const PAUSE_FACTOR: u32 = 100;
 
+type Offsets = BTreeMap<LogId, Offset>;
+
 /// Withdraws the positions when the server ends, because another broker's server moves them on.
 struct Told<'a>(&'a MqttBacklogs);
 
@@ -30,10 +34,14 @@ impl Server {
     /// Never returns.
     pub(crate) async fn keep_awaited_records(&self) {
         let told = Told(self.broker().env().mqtt_backlogs());
+        let mut reported = BTreeMap::new();
         loop {
             let began = Instant::now();
+            let starts = self.logs.borrow().iter().map(|(id, log)| (*id, log.bounds().log_start)).collect();
             match self.first_awaited().await {
                 Ok(firsts) => {
+                    self.report_losses(&firsts, &starts, &reported);
+                    reported = starts;
                     let logs = self.logs.borrow();
                     told.0.set(
                         firsts
@@ -51,7 +59,21 @@ impl Server {
         }
     }
 
-    async fn first_awaited(&self) -> Result<BTreeMap<LogId, Offset>, IndexError> {
+    /// `starts` are the starts of the logs before the search, and `reported` those before the last one.
+    fn report_losses(&self, firsts: &Offsets, starts: &Offsets, reported: &Offsets) {
+        let hub = self.hub.borrow();
+        for (id, log) in self.logs.borrow().iter() {
+            if let (Some(first), Some(start), Some(position)) =
+                (firsts.get(id), starts.get(id), hub.positions.get(id))
+                && first < start
+                && reported.get(id) != Some(start)
+            {
+                note_loss_of_mqtt(self.broker(), &position.topic, &**log);
+            }
+        }
+    }
+
+    async fn first_awaited(&self) -> Result<Offsets, IndexError> {
         // No session gets an earlier record during the search.
         let mut firsts: BTreeMap<_, _> =
             self.hub.borrow().positions.iter().map(|(log, it)| (*log, it.next)).collect();
@@ -90,7 +112,7 @@ impl Server {
 }
 
 /// A retained message for a new subscription comes from the index, and a PUBREL needs no record.
-fn lower(firsts: &mut BTreeMap<LogId, Offset>, Session { queue, .. }: &Session) {
+fn lower(firsts: &mut Offsets, Session { queue, .. }: &Session) {
     let unsent = queue.entries.iter().filter(|it| it.stage == Stage::Publish).map(|it| it.location);
     for location in unsent.chain(queue.backlog.firsts()) {
         firsts.entry(location.log).and_modify(|first| *first = location.offset.min(*first));

@@ -69,7 +69,9 @@ impl TopicSettings {
         let mut next = self.following((old, broker), (new, broker));
         let deletes = |settings: &Self| settings.resolve(broker).deletes_old_records;
         let [own, before, after] = [self, old, new].map(|it| (deletes(it), it.retention_limits(broker)));
-        if own == before && after != before && deletes(new) {
+        // Even the same age keeps less once somebody has set it.
+        let [was_built_in, is_built_in] = [old, new].map(|it| it.resolve(broker).built_in.retention);
+        if own == before && (after != before || was_built_in != is_built_in) && deletes(new) {
             next.given.retain(|name, _| !RETENTION_SETTINGS.contains(name));
             next = next.or_retention_of(new);
         }

@@ -126,7 +126,7 @@ rows! {
         why: "The built-in retention waits for at most 30 days, and only while the disk has space. The reader then \
               loses the records.",
         fix: "Let the reader catch up, or retry or discard the dead letters. Delete a group that nobody needs. To keep \
-              the records longer, give the topic a longer retention.ms. This lists the groups:",
+              the records without a limit, name the group in the topic's retention.wait.for.groups. This lists the groups:",
         found_after_start: true,
         command: Command::client("ottla group list"),
     }

@@ -98,7 +98,10 @@ pub async fn prepare(mirror: &Mirror, topic: &Topic, original: &Original<'_>, is
         |setting| old(setting).or_else(|| present.get(setting)?.value.as_deref())?.parse::<u64>().ok();
     let policy = if is_recreated { old(POLICY).unwrap_or("delete") } else { topic.settings.cleanup_policy() };
     if policy.contains("delete") && (is_recreated || original.partition_bytes.iter().any(|it| *it > 0)) {
-        if let Some(age) = limit(AGE_LIMIT).map(Duration::from_millis)
+        // The built-in retention of a new topic counts from now.
+        let is_built_in = present.get(AGE_LIMIT).is_some_and(|it| it.source == ConfigSource::DefaultConfig);
+        if (is_recreated || !is_built_in)
+            && let Some(age) = limit(AGE_LIMIT).map(Duration::from_millis)
             && (expires_soon(&mirror.source, &topic.source, age).await
                 || (is_recreated && expires_soon(&mirror.target, &topic.target, age).await))
         {

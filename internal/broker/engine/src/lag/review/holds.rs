@@ -157,10 +157,11 @@ async fn hold_page<'a>(
         // A compacted log may have no tombstone for its reader, and keeps little for it. So only the end of that waiting is reported.
         let reported_end = if topic.settings.has_built_in_retention() { young } else { given_up };
         if let Some((position, reader)) = waiting.and_then(|it| it.known.as_ref())
-            && (bounds.log_start..reported_end).contains(position)
+            && let position = bounds.log_start.max(*position)
+            && position < reported_end
         {
-            let left_ms = arrivals.time_of(*position).map_or(0, |at| at.0.saturating_sub(given_up_before.0));
-            overdue.entry(topic.id).or_default().push(Overdue { log, position: *position, reader, left_ms });
+            let left_ms = arrivals.time_of(position).map_or(0, |at| at.0.saturating_sub(given_up_before.0));
+            overdue.entry(topic.id).or_default().push(Overdue { log, position, reader, left_ms });
         }
         arrivals.renew(id, bounds, given_up, env.time.wall(), interval);
         let lacks = |all: &[Arrival], it: &Arrival| all.binary_search(it).is_err();

@@ -3,7 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use ottla_health::{
-    consumers::{Backlog, Limits, Observation, Risk, UsualPause, Verdict, WARNING_MS, Wait},
+    consumers::{
+        Backlog, Limits, MIRROR_SOURCE_GROUP, Observation, Risk, UsualPause, Verdict, WARNING_MS, Wait,
+    },
     lag::{LAG_MAX, records_behind},
 };
 use ottla_storage::{
@@ -24,7 +26,7 @@ use crate::{
         fetch_positions::Position,
         history::{Change, LossCause, PairKey},
     },
-    settings::awaited_groups,
+    settings::{WaitLimits, awaited_groups},
     topics::losses::{self, Count, cause_of_deletion},
 };
 
@@ -181,13 +183,18 @@ impl Reviewer<'_> {
             return Limits::default();
         }
         let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
-        // `expired-records-wait` tells when that waiting ends.
-        let is_awaited = settings.built_in.retention && (is_queue || group.has_members);
+        let retention = match settings.retention_age.filter(|_| !settings.is_retention_paused) {
+            // `expired-records-wait` tells when the waiting for these ends.
+            _ if settings.built_in.retention
+                && (is_queue || group.has_members || group.id.starts_with(MIRROR_SOURCE_GROUP)) =>
+            {
+                None
+            }
+            Some(age) if settings.built_in.retention => Some(age.max(WaitLimits::built_in().idle)),
+            age => age,
+        };
         Limits {
-            retention_ms: settings
-                .retention_age
-                .filter(|_| !settings.is_retention_paused && !is_awaited)
-                .map(ms),
+            retention_ms: retention.map(ms),
             retention_bytes: settings.retention_bytes.filter(|_| !settings.is_retention_paused),
             // `risk` replaces the number.
             disk_bytes: (settings.deletes_old_records
@@ -213,8 +220,10 @@ impl Reviewer<'_> {
         let offsets =
             records_in(&**position.log(), bounds.log_start..bounds.high_watermark).max(1).unsigned_abs();
         // The built-in retention ignores old timestamps, and waits for a week after a group has stopped.
+        let idle_ms =
+            position.committed_at().map_or(i64::MAX, |at| self.broker.clock().wall().0.saturating_sub(at.0));
         let age_max = match position.topic.settings.built_in.retention {
-            true => tracked.wait.age_ms(facts.now),
+            true => tracked.wait.age_ms(facts.now).min(idle_ms),
             false => i64::MAX,
         };
         let backlog = Backlog {

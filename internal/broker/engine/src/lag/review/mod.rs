@@ -41,10 +41,13 @@ use tokio::time::timeout;
 use self::reviewer::Reviewer;
 use crate::{
     Broker,
-    consumers::{history::GroupKey, review_state::REVIEW_TIMEOUT},
+    consumers::{
+        history::{GroupKey, LossCause},
+        review_state::REVIEW_TIMEOUT,
+    },
     groups::GroupSettings,
     records::follower_reads,
-    topics::losses,
+    topics::losses::{self, Count},
 };
 pub use crate::{
     consumers::fetch_positions::{Fetched, Fetcher},
@@ -143,6 +146,17 @@ pub async fn review_now(broker: &Broker) {
     let request = env.reviews.request();
     env.timer.review_due.notify_one();
     let _ = env.reviews.served.subscribe().wait_for(|served| *served >= request).await;
+}
+
+/// Reports that a session of MQTT waits for deleted records, if the built-in retention has deleted them.
+pub fn note_loss_of_mqtt(broker: &Broker, topic: &str, log: &dyn Log) {
+    let cause = losses::cause_of_deletion(log, log.bounds().log_start);
+    if let Some(topic) = broker.topics().named(topic).filter(|it| it.settings.has_built_in_retention())
+        && cause == Some(LossCause::Retention)
+    {
+        let unknown = Count { records: 0, is_partial: true };
+        losses::record(broker.env(), None, topic, LossCause::Retention, unknown, i64::MAX);
+    }
 }
 
 /// The memory of the reviews.

@@ -8,7 +8,8 @@
 //! | a mirror | the commit of its group | the same | no |
 //! | the sessions of MQTT | the first unacknowledged message | no | no |
 //!
-//! The built-in retention, and a tombstone under it, waits for all of them. The stored rows tell all times, so a restart changes nothing.
+//! The built-in retention, and a tombstone under it, waits for all of them. The stored rows tell when a group has last read,
+//! so that survives a restart.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -30,7 +31,7 @@ use super::{
 };
 use crate::{
     Topic, Topics,
-    consumers::history::PairKey,
+    consumers::{history::PairKey, stored_interests},
     groups::{Subscription, last_member_left_at},
     settings::WaitLimits,
 };
@@ -148,7 +149,7 @@ impl Reviewer<'_> {
             last.committed_at = last.committed_at.max(position.committed_at());
         }
         if let Some(Members { subscription: Subscription::Topics(names), .. }) = &members {
-            // The members have read a former topic until its last commit.
+            // In a topic to which no member subscribes, the last commit is the last sign of a member.
             read.values_mut().for_each(|it| it.member_at = it.committed_at);
             let subscribed = names.iter().filter_map(|it| topics.named(it));
             read.extend(
@@ -166,6 +167,15 @@ impl Reviewer<'_> {
         let idle_max =
             if group.id.starts_with(MIRROR_SOURCE_GROUP) { limits.idle + limits.max } else { limits.idle };
         let reader = Reader::Group(group.id.clone());
+        // A consumer that fails on its first record leaves only its interest in the topic.
+        if !group.has_members && self.is_within(member_at, idle_max) {
+            let interests = stored_interests(self.broker.storage().groups(), &group.id).await?;
+            let uncommitted =
+                interests.names().filter_map(|it| topics.named(it)).filter(|it| !read.contains_key(&it.id));
+            uncommitted
+                .flat_map(|it| &it.partitions)
+                .for_each(|log| readers.add(log.id(), None, &reader, false));
+        }
         let now = env.clock.monotonic();
         for LastRead { topic, member_at, committed_at } in read.into_values() {
             let is_live = self.is_within(member_at, LIVE_TIME);
@@ -214,7 +224,7 @@ impl Reviewer<'_> {
         Ok(())
     }
 
-    /// `None` if the group has never had a member, or has no position.
+    /// `None` if the group has never had a member.
     async fn last_member_at(
         &self,
         group: &GroupListing,
@@ -224,7 +234,7 @@ impl Reviewer<'_> {
         if group.has_members {
             return Ok(Some(now));
         }
-        if positions.is_empty() || group.protocol_type.is_empty() {
+        if group.protocol_type.is_empty() {
             return Ok(None);
         }
         let stored = self.broker.storage().groups().load_group(&group.id).await?;

@@ -4,6 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
     sync::Arc,
+    time::Duration,
 };
 
 use ottla_operator::{Bound, OpenLetters};
@@ -28,6 +29,9 @@ use crate::{
         read::Isolation,
     },
 };
+
+/// How long a review of the groups waits for the first count of a queue's letters.
+const FIRST_COUNT_TIME: Duration = Duration::from_millis(200);
 
 /// The open letters of all queues that keep them, in the partitions that this broker leads. The coordinator of a queue
 /// adds the letters that wait because their topic cannot take them. It returns by the deadline.
@@ -134,6 +138,11 @@ impl Delivery {
             return Ok(BTreeMap::new());
         };
         let mut firsts = BTreeMap::from_iter(topic.partitions.iter().map(|log| (log.id(), None)));
+        // Only a count from before a deletion can tell its loss.
+        let is_counted = |log: &Arc<dyn Log>| self.tallies.lock().contains_key(&(group.clone(), log.id()));
+        if !topic.partitions.iter().any(is_counted) {
+            self.count_letters(group, &topic, Instant::now() + FIRST_COUNT_TIME).await;
+        }
         for mark in self.marks(group, &topic).await? {
             let log = topic.partitions[mark.partition].id();
             // The topic may also have the letters of other queues.
