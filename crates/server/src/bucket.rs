@@ -59,7 +59,7 @@ pub fn objects(config: &Config) -> Result<Option<Arc<dyn Objects>>, ConfigError>
         return if single.key_file.is_some() { Err(config.fault("", KEY_FILE, why)) } else { Ok(None) };
     };
     let keys = single.key_file.as_ref().map(|file| read_keys(config, Path::new(file), &url)).transpose()?;
-    // A proxy whose address is no text must not be skipped.
+    // A proxy whose address is not UTF-8 must not be skipped.
     let texts = env::vars_os().map(|(name, value)| (name.display().to_string(), value.display().to_string()));
     let uses_instance_role = single.uses_instance_role || cluster.uses_instance_role;
     let options = S3Options { url, variables: texts.collect(), uses_instance_role };

@@ -56,8 +56,8 @@ fn a_program_reaches_a_secured_broker_with_its_printed_configuration() {
     );
     shell.check("ottla consume orders -n 1 -F java", "tea");
     shell.check(
-        "ottla user add shop --client-config java --save java --yes; ls -l java* | cut -c1-10; ottla consume orders -n 1 -F java",
-        "Changed the password of shop.\n-rw-------\ntea",
+        "chmod 644 java; ottla user add shop --client-config java --save java --yes; ls -l java* | cut -c1-10; ottla consume orders -n 1 -F java",
+        "Changed the password of shop.\n-rw-r-----\ntea",
     );
 
     shell.check("ottla user add till -t orders --client-config librdkafka > kcat 2>/dev/null", "");

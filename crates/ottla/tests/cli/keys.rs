@@ -119,4 +119,12 @@ Each tombstone also goes to the partitions that the command cannot search for it
 Wrote 4 records to t.",
     );
     assert!((0..4).all(|it| cluster.records("t", it).pop().unwrap().value.is_none()));
+    let denied = Action::Fail(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    let _settings = cluster.on_request(Filter::api(ApiKey::DESCRIBE_CONFIGS), denied);
+    let before = cluster.records("t", 0).len();
+    shell.check(
+        "echo 8: | ottla produce t -K: --null '' 2>&1 | grep -o DescribeConfigs",
+        "DescribeConfigs\n[exit 7]",
+    );
+    assert_eq!(cluster.records("t", 0).len(), before);
 }

@@ -58,7 +58,7 @@ impl Source {
             if !address.parse().is_ok_and(|uri: Uri| uri.host().is_some_and(|host| !host.is_empty())) {
                 return Err(SourceError::Address);
             }
-            // A proxy whose address is no text must not be skipped.
+            // A proxy whose address is not UTF-8 must not be skipped.
             let variables =
                 env::vars_os().map(|(name, value)| (name.display().to_string(), value.display().to_string()));
             return Ok(Self::https(address, trusted(None)?, &Vec::from_iter(variables)));

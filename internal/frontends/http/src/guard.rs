@@ -9,7 +9,6 @@ use hyper::{
     HeaderMap, Method, StatusCode,
     http::{request::Parts, uri::Authority},
 };
-use ottla_engine::rules::exposes_passwords;
 
 use crate::{peer::Peer, reply::Error};
 
@@ -77,7 +76,7 @@ impl From<Refusal> for Error {
                 "clients on other machines, behind a proxy or outside the container need https; see {setting}"
             )),
             Refusal::ExposesPassword(setting) => Self::forbidden(format!(
-                "this broker needs a user, so clients on other machines or outside the container need https. \
+                "this broker needs a user, so clients on other machines, behind a proxy or outside the container need https. \
                  Set {setting}=password to take passwords in clear text"
             )),
         }
@@ -113,7 +112,7 @@ impl Access {
         match remote {
             RemoteAccess::Tls if !has_tls => Err(Refusal::NeedsTls(setting)),
             RemoteAccess::Encrypted if !has_tls => Err(Refusal::NeedsOnlyTls(setting)),
-            RemoteAccess::Open if self.authenticates && exposes_passwords(source, has_tls) => {
+            RemoteAccess::Open if self.authenticates && !is_local && !has_tls => {
                 Err(Refusal::ExposesPassword(setting))
             }
             RemoteAccess::Tls | RemoteAccess::Password => Ok(true),
@@ -278,6 +277,10 @@ mod tests {
             assert_eq!(admit(Tls, NEIGHBOUR, header), None, "{header:?}");
             assert_eq!(admit(Password, "127.0.0.1", header), Some(true), "{header:?}");
             assert_eq!(admit(Open, "127.0.0.1", header), Some(false), "{header:?}");
+            let secured = Access { remote: Open, authenticates: true, ..Access::default() };
+            let forwarded = request("/api/v1/topics", &[("host", "localhost"), header]);
+            let outcome = secured.admit(&forwarded, &peer("127.0.0.1", Port::Main));
+            assert_eq!(outcome.ok(), needs_user, "{header:?}");
         }
     }
 

@@ -13,7 +13,7 @@ const DEPTHS: [i64; 3] = [32, 1024, 32_768];
 const KEYS_WANTED: usize = 8;
 /// A hash must place this share of the keys, in percent. Somebody may have chosen the partitions of the others.
 const PLACED_PERCENT_MIN: usize = 90;
-/// A part of the sample counts only if the odds against an unrelated hash that places its keys are this high.
+/// Keys count only if the odds against an unrelated hash that places them are this high.
 const ODDS_MIN: usize = 1000;
 
 /// A record with a key, without its bytes.
@@ -116,10 +116,7 @@ impl NewestKeys {
         let mut explained = 0;
         for (seen, key) in (1..).zip(self.keys()) {
             placed += usize::from(key.hashes[hash] as usize % count == key.partition);
-            let is_all = seen == self.count() && count == self.partitions;
-            if 100 * placed >= PLACED_PERCENT_MIN * seen
-                && (is_all || count.saturating_pow(placed as u32) >= ODDS_MIN)
-            {
+            if 100 * placed >= PLACED_PERCENT_MIN * seen && count.saturating_pow(placed as u32) >= ODDS_MIN {
                 explained = placed;
             }
         }
@@ -178,6 +175,9 @@ mod tests {
     #[test]
     fn javas_hash_stays_if_none_explains_the_keys() {
         assert_eq!(hash_of(6, &[]), Murmur2);
+        for hash in KeyHash::ALL {
+            assert_eq!(hash_of(3, &written(hash, 3, 0..6)), Murmur2, "so few keys can fit by chance");
+        }
         for count in 20..60 {
             assert_eq!(
                 hash_of(6, &Vec::from_iter((0..count).map(|it| (it % 6, format!("k{it}"), true)))),

@@ -1,7 +1,8 @@
 //! Chooses the partitions for a tombstone in a compacted topic. The caller reads and writes the records.
 //!
 //! A tombstone goes where any record with its key would go. A *copy* of it goes to each other partition that may have the key.
-//! A needless copy deletes nothing, so every doubt leads to a copy: a partition that was not read to its end gets them all.
+//! A needless copy deletes nothing while it stays in its partition, so every doubt leads to a copy: a partition that was not read to
+//! its end gets them all. A pipeline that merges the partitions can put an old copy after a newer value of its key.
 
 use std::{
     collections::HashSet,

@@ -1,9 +1,9 @@
 //! The file of `ottla user add --save`. It may have the only copy of a password, so it changes only after the broker has the new one.
 
 use std::{
-    fs::{self, File},
+    fs::{self, File, Permissions},
     io::{self, Write},
-    os::unix::fs::{MetadataExt, OpenOptionsExt, fchown},
+    os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown},
     path::{Path, PathBuf},
     process,
 };
@@ -15,7 +15,7 @@ pub struct StagedFile {
 }
 
 impl StagedFile {
-    /// Only the owner can read the copy.
+    /// Only the owner can read the copy, and the group of the old file if it could read that.
     pub fn write(path: &Path, text: &str) -> io::Result<Self> {
         let old = fs::metadata(path).ok();
         if old.as_ref().is_some_and(|it| !it.is_file()) {
@@ -28,7 +28,11 @@ impl StagedFile {
         let this = Self { staged, target };
         if let Some(old) = old {
             // Root must not take the file from its owner. Other users cannot change the owner, and need not.
-            let _ = fchown(&file, Some(old.uid()), Some(old.gid()));
+            let _ = fchown(&file, Some(old.uid()), None);
+            // Another group must not get the permissions of the old one.
+            if fchown(&file, None, Some(old.gid())).is_ok() {
+                file.set_permissions(Permissions::from_mode(0o600 | (old.mode() & 0o070)))?;
+            }
         }
         file.write_all(text.as_bytes())?;
         file.sync_all()?;

@@ -1,7 +1,8 @@
 //! `ottla get`: the last value of a key. It reads backwards, in windows that grow.
 //!
-//! A key can be in any partition, because producers hash differently and topics grow. Of its last records in all partitions, the
-//! newest counts. Once the command has found one, it reads only the records of the other partitions that are not older.
+//! A key can be in any partition, because producers hash differently and topics grow. A tombstone hides only the values
+//! of its own partition. Of the partitions whose last record of the key is a value, the one with the newest value counts. Once the
+//! command has found a value, it reads only the records of the other partitions that are not older.
 
 use std::{collections::BTreeMap, ops::Range};
 
@@ -98,7 +99,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     Err(Failure::new(Exit::NotFound, format!("no record{candidate} has the key {text}")))
 }
 
-/// The newest of the last records that these partitions have of a key.
+/// Of the last records that these partitions have of a key, the newest value, or else the newest tombstone.
 async fn find(
     has_key: &mut dyn FnMut(&Record) -> Result<bool>,
     partitions: &[Partition],
@@ -119,7 +120,7 @@ async fn find(
         extend(&mut scans, admin, pass == 0).await?;
         let mut window = FIRST_WINDOW;
         loop {
-            if let Some(record) = &newest {
+            if let Some(record) = newest.as_ref().filter(|it| it.value().is_some()) {
                 skip_older(&mut scans, record.timestamp(), admin).await?;
             }
             let mut windows = Unread::new();
@@ -143,9 +144,8 @@ async fn find(
                 scan.unread.end = scan.unread.start;
                 scan.has_found = true;
             }
-            // A tombstone reaches each partition with its key, so a value with the same timestamp was written after it.
-            let recency = |it: &Record| (it.timestamp(), it.value().is_some(), it.partition());
-            newest = lasts.into_values().chain(newest).max_by_key(recency);
+            let rank = |it: &Record| (it.value().is_some(), it.timestamp(), it.partition());
+            newest = lasts.into_values().chain(newest).max_by_key(rank);
             window = window.saturating_mul(GROWTH);
         }
         scans.retain(|it| !it.has_found);

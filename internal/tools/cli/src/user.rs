@@ -103,7 +103,7 @@ pub struct ProgramFlags {
     /// Allow the user to consume those topics in this group. Can be repeated [default: the name of the user]
     #[arg(long, short, requires = "topic")]
     group: Vec<String>,
-    /// Also for `--data`.
+    // This consent also applies to `--data`.
     #[command(flatten)]
     pub consent: terminal::Consent,
 }

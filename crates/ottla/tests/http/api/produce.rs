@@ -201,13 +201,14 @@ fn a_tombstone_shows_no_keys_to_a_user_who_may_only_write() {
 }
 
 #[test]
-fn a_value_outlives_a_tombstone_with_the_same_timestamp_in_another_partition() {
+fn a_value_outlives_the_tombstones_of_other_partitions() {
     let web = Web::start(&[]);
     create(&web, "t", 3, json!({}));
     for partition in 0..3 {
         let key = partition.to_string();
         let record = |it| json!({"key": key, "value": (it == partition).then_some("v"), "partition": it});
         send(&web, "t", (0..3).map(record).collect());
+        send(&web, "t", json!([record((partition + 1) % 3)]));
         let mut response = web.request("GET", &format!("{TOPICS}/t/last?key={key}"), &[], &[]);
         let answer = response.body_mut().read_to_string().unwrap();
         assert!(answer.contains(r#""text":"v""#), "{answer}");

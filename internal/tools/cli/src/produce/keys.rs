@@ -17,7 +17,7 @@ use super::{
 use crate::{
     consume::range_reader::{RangeReader, Unread},
     context::Context,
-    failure::{Exit, Result},
+    failure::{Exit, Failure, Result},
     interrupt::Interrupt,
     lookup, terminal,
 };
@@ -41,6 +41,7 @@ pub struct Keys {
     is_count_due: bool,
     /// `None` until the first tombstone.
     may_be_compacted: Option<bool>,
+    knows_policy: bool,
     index: Option<KeyIndex>,
     /// Whether the index was updated after the current input had arrived.
     is_current: bool,
@@ -72,6 +73,7 @@ impl Keys {
             counted_at: Instant::now(),
             is_count_due: false,
             may_be_compacted: None,
+            knows_policy: false,
             index: None,
             is_current: false,
             pending: PendingCopies::default(),
@@ -189,6 +191,7 @@ impl Keys {
             Ok([(_, Ok(settings))]) => settings.get(CLEANUP_POLICY).and_then(|it| it.value.as_deref()),
             _ => None,
         };
+        self.knows_policy = policy.is_some();
         *self.may_be_compacted.insert(policy.is_none_or(|it| it.contains("compact")))
     }
 
@@ -211,6 +214,11 @@ impl Keys {
         };
         if failure.exit == Exit::Interrupted {
             return Err(sender::interrupted());
+        } else if failure.exit == Exit::Denied && !self.knows_policy {
+            // In a topic without compaction, the copies would be duplicates in every partition.
+            let why = "cannot place a null value: you may neither read the topic nor see if it is compacted";
+            return Err(Failure::new(Exit::Denied, why)
+                .hint("Name its partition with --partition, or ask for DescribeConfigs on the topic."));
         } else if failure.exit == Exit::Denied {
             index.unread(&[]);
             self.may_read = false;

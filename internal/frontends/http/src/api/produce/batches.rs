@@ -3,6 +3,7 @@
 use std::{collections::HashMap, convert::Infallible, mem, sync::Arc};
 
 use bytes::Bytes;
+use hyper::StatusCode;
 use ottla_budget::Reservation;
 use ottla_engine::{
     Broker, RefusedFor, Topic,
@@ -19,7 +20,7 @@ use tokio::{
 use super::{
     encode::Encoder,
     input::{self, Input, Parser, in_record},
-    memory::RequestMemory,
+    memory::{RequestMemory, too_large},
     report::Reporter,
 };
 use crate::{body::counted, reply::Error, topic_keys::CountedIndex};
@@ -52,6 +53,7 @@ pub(super) struct Rules {
     pub(super) hash: Option<KeyHash>,
     /// Without an index, a tombstone goes to all partitions.
     pub(super) index: Option<OwnedMutexGuard<CountedIndex>>,
+    pub(super) may_read: bool,
     /// Whether the request may still ask for the index. Its user must be allowed to read the topic, because the ends of the
     /// partitions show where the copies of a tombstone have gone.
     pub(super) may_search: bool,
@@ -211,7 +213,8 @@ impl Rules {
                     self.note_value(*partition, key)?;
                 } else if input.partition.is_none() && self.copies_tombstones() {
                     for copy in self.copies(key) {
-                        encoder.memory.try_add(BatchBuilder::new().would_be_size(&record) + COPY_BYTES)?;
+                        let bytes = BatchBuilder::new().would_be_size(&record) + COPY_BYTES;
+                        encoder.memory.try_add(bytes).map_err(|it| self.explain_copies(it))?;
                         round.push(copy, index, &record, self.batch_bytes())?;
                         pending.insert(key);
                     }
@@ -245,6 +248,17 @@ impl Rules {
             Some(index) => index.keys.copies(key, self.placement()),
             None => KeyIndex::new(self.placement(), 0).copies(key, self.placement()),
         }
+    }
+
+    /// Names the missing permission if it is the reason why the copies of tombstones do not fit.
+    fn explain_copies(&self, error: Error) -> Error {
+        if self.may_read || error.status != StatusCode::PAYLOAD_TOO_LARGE {
+            return error;
+        }
+        too_large(
+            "the request needs too much memory, because without the permission Read on the topic, each tombstone \
+             goes to every partition; send fewer records, or ask for that permission",
+        )
     }
 
     /// Lets the later tombstones of the request find a value.

@@ -96,10 +96,12 @@ async fn prepare(
     let is_reachable = |partition: &usize| is_reachable(broker, &owners, topic, *partition);
     let reaches_all = broker.ownership().leads_all(topic) || all.clone().all(|it| is_reachable(&it));
     let keys = &request.services.topic_keys;
+    let may_read = request.allows(Operation::Read, ResourceKind::Topic, &topic.name);
     let mut rules = Box::new(Rules {
         hash: keys.known_hash(topic),
         index: None,
-        may_search: request.allows(Operation::Read, ResourceKind::Topic, &topic.name),
+        may_read,
+        may_search: may_read,
         topic: topic.clone(),
         keyless: broker.random().next_u64() as usize % topic.partitions.len(),
         reachable: if reaches_all { Vec::new() } else { all.filter(is_reachable).collect() },

@@ -41,11 +41,11 @@ pub(super) struct Hit {
     before: Counts,
 }
 
-/// Decides between partitions whose times are equal.
+/// What a partition has next.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Standing {
     NoMatch,
-    /// Only in a lookup. A tombstone reaches each partition with its key, so a value with the same timestamp was written after it.
+    /// Only in a lookup. A tombstone hides only the values of its own partition, so it comes after all other partitions.
     Tombstone,
     Match,
 }
@@ -145,11 +145,12 @@ impl Scan {
     }
 
     /// The partition with the greatest priority is next. `None` at the end.
-    pub(super) fn priority(&self, newest_first: bool) -> Option<(i64, Standing)> {
+    pub(super) fn priority(&self, newest_first: bool) -> Option<(bool, i64, Standing)> {
         let time = self.hits.front().map(|it| it.time).or(self.time);
         let standing = self.hits.front().map_or(Standing::NoMatch, |it| it.standing);
         let urgency = time.map_or(i64::MAX, |time| if newest_first { time } else { time.saturating_neg() });
-        (!self.hits.is_empty() || !self.rest.is_empty()).then_some((urgency, standing))
+        let priority = (standing != Standing::Tombstone, urgency, standing);
+        (!self.hits.is_empty() || !self.rest.is_empty()).then_some(priority)
     }
 
     pub(super) fn next_window(&self, newest_first: bool) -> Range<i64> {
