@@ -69,6 +69,7 @@ fn mistakes_name_their_lines_and_change_nothing() {
         ("[topics.a]\norder.view = 'v'\n[topics.v]\npartitions = 2", "4"),
         ("[topics.a]\norder.view = 'v.1'\n[topics.b]\norder.view = 'v.1'\n[topics.v_1]", "4 6"),
         ("[[quotas]]\nip = '::2'\n[[quotas]]\nip = '0::2'", "4"),
+        ("[[quotas]]\nuser = 'app-*'\nproducer_byte_rate = 1", "2"),
     ] {
         write(&shell, &format!("[topics.valid]\n{text}"));
         let output = shell.run("ottla apply f --yes");

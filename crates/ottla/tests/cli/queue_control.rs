@@ -58,6 +58,7 @@ fn an_answer_covers_only_what_the_question_has_shown() {
 fn the_commands_for_groups_turn_no_finished_job_or_foreign_record_into_a_job() {
     let (_broker, shell) = start(&[]);
     shell.check("ottla topic create other -p 2 >out; seq 3 | ottla produce other -p 1 -q", "");
+    shell.check("echo a | ottla produce q -q; ottla queue purge q -y &>out", "");
     shell.check(
         "ottla group delete q -y",
         "ottla: [..]POLICY_VIOLATION\n  [..]would run again. Use `ottla queue delete`[..]\n[exit 1]",
@@ -73,6 +74,13 @@ fn the_commands_for_groups_turn_no_finished_job_or_foreign_record_into_a_job() {
     shell.check(
         "ottla group reset-offsets manual -t other:0 --to end -y &>out; ottla group list -o json 2>log",
         r#"[{"group":"manual",[..]"lag":0,"uncommitted":3},{"group":"q",[..]"#,
+    );
+
+    shell.check("ottla queue create unused -p 1 &>out; ottla group delete unused -y &>out", "");
+    shell.check("ottla queue create bare -p 1 &>out; ottla topic delete bare -y &>out", "");
+    shell.check(
+        "ottla group reset-offsets bare -t other --to beginning -y",
+        "ottla: the queue does not read topic other[..]\n  If you want that, add --share.\n[exit 2]",
     );
 }
 

@@ -5,7 +5,7 @@ use ottla_testing_internal::TestBroker;
 use super::{manners::on_terminal, shell::Shell};
 
 const LOSS: &str = "warning: retention.ms=1 means 1 millisecond. Topic t loses all its 5 records. \
-                    They go at the broker's next check, within 5 minutes.[..]";
+                    They can go at the broker's next check, within 5 minutes.[..]";
 const REFUSED: &str = "ottla: nothing was changed\n  [..]? Confirm with --yes.\n[exit 6]";
 
 /// The topic `t` has records, and `empty` has none.
@@ -121,7 +121,10 @@ fn a_plan_tells_what_waits_for_its_segment_and_what_the_built_in_retention_has_k
             "-t day retention.ms=2h",
             "day loses up to 2 of its 3 records. None go at the broker's next check, and 2 go later.",
         ),
-        ("-t old retention.ms=7d", "old loses up to 1 of its 2 records. They go at the broker's next check"),
+        (
+            "-t old retention.ms=7d",
+            "old loses up to 1 of its 2 records. They can go at the broker's next check",
+        ),
         ("--all-brokers log.retention.hours=240", "old loses up to 1 of its 2 records."),
     ] {
         shell.check(

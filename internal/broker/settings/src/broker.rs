@@ -241,8 +241,10 @@ impl fmt::Display for Reduced {
 }
 
 impl BrokerSettings {
-    /// The maximum number of partitions of all topics together, and so of `num.partitions`.
+    /// The maximum number of partitions of all topics together.
     pub const PARTITIONS_MAX: usize = 200_000;
+    /// The maximum number of partitions that one request creates, and so of `num.partitions`.
+    pub const NEW_PARTITIONS_MAX: u32 = 10_000;
 
     /// Sets one setting, by its name or an alias, and replaces its earlier value.
     ///
@@ -639,7 +641,7 @@ mod tests {
     fn a_refused_value_changes_nothing() {
         let mut settings = with(&[("num.partitions", "7")]);
         for (name, text, message) in [
-            ("num.partitions", "0", "invalid value \"0\" for num.partitions: must be from 1 to 200000"),
+            ("num.partitions", "0", "invalid value \"0\" for num.partitions: must be from 1 to 10000"),
             (
                 "memory.budget",
                 "16MiB",

@@ -109,14 +109,14 @@ scenario("a shorter retention counts the messages of the brokers that it applies
     // The serving broker would keep more than before.
     ["topics/payments/settings?", "retention.ms", "10d", ["-t", "payments"], onSecond / 2],
   ])) {
-    const loss = `Topic payments loses up to ${lost} of its 42 records. They go at the broker's next check`;
+    const loss = `Topic payments loses up to ${lost} of its 42 records. They can go at the broker's next check`;
     await user.opens(`${route}search=${name}`);
     await user.page.reload();
     await user.clicks(`Edit ${name}`);
     await user.fills({ Value: value });
     await user.clicks("Save");
     await user.sees(loss);
-    await user.sees("only while their partitions stay on other brokers");
+    await user.sees("if partitions move to other brokers");
     await user.clicks("Cancel");
 
     const command = broker.client("config", "set", ...flags, `${name}=${value}`);

@@ -102,7 +102,7 @@ scenario("any retention asks where the built-in one has kept older messages", as
     await user.clicks(`Edit ${name}`);
     await user.fills({ Value: value });
     await user.clicks("Save");
-    await user.sees("Topic archive loses up to 1 of its 2 records. They go at the broker's next check");
+    await user.sees("Topic archive loses up to 1 of its 2 records. They can go at the broker's next check");
     await user.clicks("Cancel");
   }
 });

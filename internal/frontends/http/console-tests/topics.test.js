@@ -19,7 +19,7 @@ scenario("a shorter retention counts the messages, and asks again if there are m
   await user.clicks("Edit retention.ms");
   await user.fills({ Value: "1d" });
   await user.clicks("Save");
-  await user.sees("Topic backfill loses up to 3 of its 4 records. They go at the broker's next check");
+  await user.sees("Topic backfill loses up to 3 of its 4 records. They can go at the broker's next check");
   await broker.api("groups/audit/offsets", { topic: "backfill", to: { offset: 1 } });
   await user.clicks("Delete these messages", "Save");
   await user.sees("Groups that have not read them: audit (2).");

@@ -18,9 +18,13 @@ pub fn scope<'a, Selection>(
 }
 
 /// Why a queue cannot be reset in the `named` topics, if one of them is not among its `own`. Its workers would run the records of that
-/// topic as jobs. A share group that has no topic yet can begin with any.
-pub fn foreign_topic<'a>(own: &BTreeSet<&str>, named: impl IntoIterator<Item = &'a str>) -> Option<String> {
-    let topic = named.into_iter().find(|it| !own.is_empty() && !own.contains(it))?;
+/// topic as jobs. A share group that has no topic can begin with any, unless it is a work queue.
+pub fn foreign_topic<'a>(
+    own: &BTreeSet<&str>,
+    is_work_queue: bool,
+    named: impl IntoIterator<Item = &'a str>,
+) -> Option<String> {
+    let topic = named.into_iter().find(|it| (is_work_queue || !own.is_empty()) && !own.contains(it))?;
     Some(format!("the queue does not read topic {topic}, so a reset would turn its records into jobs"))
 }
 

@@ -224,9 +224,10 @@ impl TopicChange {
         } else if let Some((anywhere, here)) = contents.cuts(&|it| limits.end(it)).zip(cuts.as_ref())
             && let elsewhere @ 1.. = count(&anywhere).saturating_sub(count(here))
         {
-            let further = if sentences.is_empty() { "" } else { "further " };
+            let more = if sentences.is_empty() { "" } else { "more " };
+            let records = if elsewhere == 1 { "record" } else { "records" };
             sentences.push(format!(
-                "Topic {topic} keeps {further}records only while their partitions stay on other brokers: {elsewhere}."
+                "Topic {topic} loses {elsewhere} {more}{records} if partitions move to other brokers."
             ));
         }
         if sentences.is_empty() {
@@ -261,7 +262,7 @@ impl TopicChange {
         let later = count(&Vec::from_iter(cuts.iter().zip(starts).map(rest)));
         match count(cuts).saturating_sub(later) {
             _ if later == 0 || self.limits.bytes == Some(0) => {
-                format!("They go at the broker's next check{within}.")
+                format!("They can go at the broker's next check{within}.")
             }
             0 => format!("None go at the broker's next check, and {later} go later. {why}"),
             soon => format!(
@@ -362,7 +363,7 @@ mod tests {
         for (start, timing) in [
             (100, "None go at the broker's next check, and 1000 go later."),
             (700, "Up to 600 go at the broker's next check, within 5 minutes. The other 400 go later."),
-            (1300, "records. They go at the broker's next check, within 5 minutes."),
+            (1300, "records. They can go at the broker's next check, within 5 minutes."),
         ] {
             let text = paragraph(&change, Some(&[start])).unwrap();
             assert!(text.contains(timing), "{text}");

@@ -46,7 +46,8 @@ impl Part {
     }
 
     /// Whether a subject may be named for its record alone, as Java's `RecordNameStrategy` does it. Its ids then count in every
-    /// topic, for bytes that fit the schema. They do not count for keys, because a key that is an integer often starts like an id.
+    /// topic, for bytes that fit the schema and [cannot be an integer](Framed::may_be_integer).
+    /// They do not count for keys, because a key that is an integer often starts like an id.
     pub fn may_have_record_subject(self, subject: &str) -> bool {
         self == Self::Value && !subject.contains('-')
     }

@@ -132,6 +132,18 @@ pub(crate) fn for_program(user: &str, topic: Vec<String>, group: Vec<String>) ->
     Flags { principal, topic, group, producer: true, consumer: true, ..Flags::default() }.new_acls()
 }
 
+/// Fails if a permission must not be added, because it would match no request.
+pub(crate) fn check_new(acl: &Acl) -> Result {
+    check_flaw(acl, acl.permission == AclPermission::Deny)
+}
+
+fn check_flaw(acl: &Acl, is_new_deny: bool) -> Result {
+    match flaw(acl).filter(|it| it.is_refused(is_new_deny)) {
+        Some(flaw) => Err(Failure::usage(format!("{} would match no request: {flaw}", describe(acl)))),
+        None => Ok(()),
+    }
+}
+
 /// A stored permission as `add` would write it. `None` if `add` cannot express it.
 pub(crate) fn as_added(acl: &Acl) -> Option<Acl> {
     operation_name(acl.operation)?;
@@ -148,7 +160,7 @@ pub(crate) fn as_added(acl: &Acl) -> Option<Acl> {
         host: Some(acl.host.clone()),
         ..Flags::default()
     };
-    flags.new_acls().ok()?.take(&acl.clone().host(kafkas_host(&acl.host)))
+    flags.named_acls().ok()?.take(&acl.clone().host(kafkas_host(&acl.host)))
 }
 
 /// For example, "User:shop: allow read on topic orders".
@@ -239,6 +251,13 @@ impl Flags {
     }
 
     pub(crate) fn new_acls(&self) -> Result<BTreeSet<Acl>> {
+        let acls = self.named_acls()?;
+        acls.iter().try_for_each(check_new)?;
+        Ok(acls)
+    }
+
+    /// Also includes the Denies that [`check_new`] refuses, because Kafka's tools may have stored them.
+    pub(crate) fn named_acls(&self) -> Result<BTreeSet<Acl>> {
         let missing = |what: &str| {
             Failure::usage(format!("name {what}"))
                 .hint("An example: ottla acl add --user shop --consumer --topic orders --group billing")
@@ -272,9 +291,7 @@ impl Flags {
                 let acl = if self.deny { Acl::deny } else { Acl::allow }(principal, operation, kind, name);
                 let acl = acl.host(host.as_str());
                 let acl = if self.is_prefix(kind) { acl.prefixed() } else { acl };
-                if let Some(flaw) = flaw(&acl).filter(|it| it.is_refused(self.deny)) {
-                    return Err(Failure::usage(format!("{} would match no request: {flaw}", describe(&acl))));
-                }
+                check_flaw(&acl, false)?;
                 acls.insert(acl);
             }
         }

@@ -62,12 +62,6 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// Fails if a quota for these names would match nobody.
-    pub(crate) fn check_names(&self) -> Result {
-        let mut names = self.user.iter().chain(&self.client_id);
-        names.try_for_each(|it| ottla_security::QuotaEntity::check_name(it)).map_err(Failure::usage)
-    }
-
     pub(crate) fn entity(self) -> QuotaEntity {
         let name = |name: Option<String>, is_default: bool| {
             name.map(QuotaName::Named).or(is_default.then_some(QuotaName::Default)).into_iter()
@@ -78,13 +72,24 @@ impl Clients {
     }
 }
 
+/// Fails if a quota for these names would match nobody.
+pub(crate) fn check_names(entity: &QuotaEntity) -> Result {
+    for kind in ["user", "client-id"] {
+        if let Some(QuotaName::Named(name)) = entity.names.get(kind) {
+            ottla_security::QuotaEntity::check_name(name).map_err(Failure::usage)?;
+        }
+    }
+    Ok(())
+}
+
 /// Runs a subcommand.
 pub async fn run(command: Command, context: &Context) -> Result {
     let (entity, set, unset) = match command {
         Command::List(clients) => return list(clients.entity(), context).await,
         Command::Set { clients, quotas } => {
-            clients.check_names()?;
-            (clients.entity(), quotas, Vec::new())
+            let entity = clients.entity();
+            check_names(&entity)?;
+            (entity, quotas, Vec::new())
         }
         Command::Unset { clients, names } => (clients.entity(), Vec::new(), names),
     };

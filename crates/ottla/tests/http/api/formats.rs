@@ -252,6 +252,10 @@ fn a_filter_finds_the_same_times_and_long_numbers_everywhere() {
     send(&web, "t", json!([{"value": "\0\0\0\0\x01abc"}]));
     assert_eq!(read(&web, "t", "limit=1").0[0]["value"], json!({"size": 8, "text": "\0\0\0\0\x01abc"}));
     shell.check(r"ottla consume t --from 7 --until end | tr -d '\000\001'", "abc");
+    // These fit the schema too, but may be an integer.
+    send(&web, "t", json!([{"value": "\0\0\0\0\x01\u{80}\x01"}]));
+    assert!(!read(&web, "t", "limit=1").0[0]["value"].to_string().contains("1970"));
+    shell.check("ottla consume t --from 8 --until end | wc -c", "9");
 }
 
 fn start() -> (Web, Shell) {

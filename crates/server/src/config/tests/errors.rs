@@ -61,7 +61,7 @@ fn errors_in_the_file_name_the_line() {
         ),
         (
             "\"num.partitions\" = 0",
-            "ottla.toml:1: invalid value \"0\" for num.partitions: must be from 1 to 200000",
+            "ottla.toml:1: invalid value \"0\" for num.partitions: must be from 1 to 10000",
         ),
         (
             "\"num.partitions\" = 1.5",

@@ -39,9 +39,7 @@ pub enum GroupError {
     TopicReplaced,
     #[error("the leader of a partition does not answer, so a worker may still hold a job; try again")]
     UnknownWorkers,
-    #[error(
-        "the group is a work queue, whose finished jobs would run again; use `ottla queue delete`, or reset or delete its offsets"
-    )]
+    #[error("the group is a work queue, whose finished jobs would run again; use `ottla queue delete`")]
     WorkQueue,
     #[error(transparent)]
     Unreadable(#[from] UnreadableGroup),

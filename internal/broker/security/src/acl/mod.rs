@@ -231,7 +231,7 @@ fn plain_mqtt_name(kind: ResourceKind, name: &str) -> Option<&str> {
     name.strip_prefix(MQTT_PREFIX).filter(|_| kind == ResourceKind::Topic)
 }
 
-/// No Kafka topic has such a name.
+/// Whether a name has a `/`, which separates the levels of an MQTT topic. No Kafka topic has one in its name.
 fn has_levels(name: &str) -> bool {
     name.contains('/')
 }

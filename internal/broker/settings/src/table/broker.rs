@@ -411,7 +411,7 @@ pub static BROKER: &[Setting] = &[
          quarter faster if the clients run on other machines, and slower if they run on the same one.",
     ),
     broker("num.partitions", Kind::Int, "1")
-        .valid(Valid::Between(1, BrokerSettings::PARTITIONS_MAX as i64))
+        .valid(Valid::Between(1, BrokerSettings::NEW_PARTITIONS_MAX as i64))
         .dynamic().doc("The number of partitions of a new topic if the client does not give one."),
     broker("offset.metadata.max.bytes", Kind::Int, "4096")
         .valid(Valid::AtLeast(0))
@@ -682,7 +682,7 @@ pub static BROKER: &[Setting] = &[
     ),
     broker("http.security", Kind::String, "tls").valid(Valid::OneOf(&["tls", "password", "encrypted", "none"])).doc(
         "What HTTP clients on other machines need. `tls`: a user and TLS. `password`: a user. `encrypted`: TLS. `none`: neither. \
-         If a listener asks for authentication, they always need a user, and only `password` does without TLS.",
+         If a listener asks for authentication, they always need a user, and only `password` allows logins without TLS.",
     ),
     broker("memory.budget", Kind::Size, "268435456").valid(Valid::AtLeast(BUDGET_BYTES_MIN as i64)).doc(
         "The maximum memory for requests, responses, buffers and the state that clients create in the \

@@ -75,7 +75,8 @@ pub(crate) async fn reset(request: Request) -> Answer {
         let find: FindTopic<'_> = &|name| topics::find(&request, operation, name);
         if let (Some(GroupDescription::Share(_)), Some(name)) = (&group, &reset.topic) {
             let own = BTreeSet::from_iter(positions.iter().map(|it| &*it.topic));
-            if let Some(why) = foreign_topic(&own, [&*find(name)?.name]) {
+            let is_work_queue = request.broker().live_settings().queue_settings(id).is_work_queue;
+            if let Some(why) = foreign_topic(&own, is_work_queue, [&*find(name)?.name]) {
                 return Err(Error::new(StatusCode::CONFLICT, why));
             }
         }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use ottla_engine::{
     UserChange,
-    rules::{Credential, ITERATIONS_MAX, ITERATIONS_MIN, Mechanism, Operation},
+    rules::{Credential, ITERATIONS_MAX, ITERATIONS_MIN, Mechanism, Operation, check_user_name},
 };
 use ottla_protocol::{
     EncodeError, ErrorCode, Str,
@@ -170,6 +170,9 @@ fn mechanism(code: i8) -> Result<Mechanism, Refusal> {
 
 fn credential(upsertion: &ScramCredentialUpsertion) -> Result<Credential, Refusal> {
     let refuse = |why: String| Err((ErrorCode::UNACCEPTABLE_CREDENTIAL, why));
+    if let Err(why) = check_user_name(&upsertion.name) {
+        return refuse(why.into());
+    }
     let mechanism = mechanism(upsertion.mechanism)?;
     let iterations = u32::try_from(upsertion.iterations).unwrap_or_default();
     if !(ITERATIONS_MIN..=ITERATIONS_MAX).contains(&iterations) {

@@ -293,7 +293,6 @@ impl Setup {
         if let Some(user) = &clients.user {
             warn_of_prefix(user);
         }
-        document.check(section.line, clients.check_names());
         let entity = clients.entity();
         if entity.names.is_empty() {
             let message = "name the clients with user, client-id, ip, or one of their defaults";
@@ -359,7 +358,7 @@ fn acls(section: &Section, room: &mut usize, document: &mut Document<'_>) -> Vec
     for topic in &flags.topic {
         document.check(section.line, grant::check_mqtt_filter(topic, flags.prefixed));
     }
-    let acls = flags.new_acls().map_err(|it| it.hint(format!("The keys are {}.", ACL_KEYS.join(", "))));
+    let acls = flags.named_acls().map_err(|it| it.hint(format!("The keys are {}.", ACL_KEYS.join(", "))));
     let acls = document.check(section.line, acls).unwrap_or_default();
     *room = room.saturating_sub(acls.len() * weight);
     for flaw in BTreeSet::from_iter(acls.iter().filter_map(never_matches)) {

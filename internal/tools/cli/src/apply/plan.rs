@@ -25,6 +25,7 @@ use crate::{
     failure::{Exit, Failure, Result},
     lookup::{self, ORDER_VIEW},
     queue::create::{LETTERS_AT_RISK, LETTERS_TOPIC, WORK_QUEUE, choose_letters, warn_of_compaction},
+    quota,
     terminal::note,
     user::{MECHANISMS, check_new_user, try_password},
 };
@@ -230,6 +231,12 @@ impl Planner<'_> {
         );
         let mut steps = Vec::new();
         for (clients, Quota { entity, lines, values }) in quotas {
+            if !present.contains_key(clients)
+                && let Err(failure) = quota::check_names(entity)
+            {
+                self.context.fail(self.sources.at(lines.section, failure));
+                continue;
+            }
             let (entity, old) =
                 &present.remove(clients).unwrap_or_else(|| (entity.clone(), Default::default()));
             let mut request = QuotaChanges::of(entity.clone());
@@ -343,6 +350,10 @@ impl Planner<'_> {
         }
         let (mut new, mut steps) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
         for (acl, line) in missing {
+            if let Err(failure) = acl::check_new(&acl) {
+                self.context.fail(self.sources.at(line, failure));
+                continue;
+            }
             let (stage, _) = stages(&acl);
             new.entry(stage).or_default().push((acl, line));
         }

@@ -150,6 +150,7 @@ impl<'a> Decoder<'a> {
             (false, true) => None,
             (false, false) => schemas.trust(topic, part, framed.name),
         };
+        let trust = trust.filter(|it| *it == Trust::Certain || !framed.may_be_integer());
         let Some(trust) = trust else { return Ok(Ok(None)) };
         let hint = |failure: Failure| {
             failure.hint(format!("--{}-as raw reads the records without their schema.", part.name()))

@@ -126,9 +126,10 @@ async fn delete(admin: &Admin, ids: &[String], consent: Consent, context: &Conte
     for (id, result) in portions::ask(ids, |ids| admin.delete_groups(ids)).await? {
         match result {
             Ok(()) => table.push(row![id]),
-            Err(error) if error.code_name() == Some("POLICY_VIOLATION") => context.fail(Failure::from(error).hint(
-                "The finished jobs of a work queue would run again. Use `ottla queue delete`, or reset or delete its offsets.",
-            )),
+            Err(error) if error.code_name() == Some("POLICY_VIOLATION") => context.fail(
+                Failure::from(error)
+                    .hint("The finished jobs of a work queue would run again. Use `ottla queue delete`."),
+            ),
             Err(error) => context.fail(group_failure(admin, &id, error).await),
         }
     }
@@ -155,7 +156,8 @@ async fn delete_offsets(
         return Err(Failure::new(Exit::NotFound, format!("group {id} has no offsets in these partitions"))
             .hint("`ottla group describe` lists its offsets."));
     }
-    consent.ask(&format!("Delete {} of the offsets of group {id}?", partitions.len()))?;
+    let effect = if is_share { " Its finished jobs in these topics can then run again." } else { "" };
+    consent.ask(&format!("Delete {} of the offsets of group {id}?{effect}", partitions.len()))?;
     let deleted: Vec<lookup::Partition> = if is_share {
         let topics = Vec::from_iter(partitions.chunk_by(|one, other| one.0 == other.0));
         let results = admin.delete_share_group_offsets(id, topics.iter().map(|it| &it[0].0)).await?;

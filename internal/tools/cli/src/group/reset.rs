@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, ops::Range, path::PathBuf};
 
-use ottla_client::{Admin, admin::GroupOffsets};
+use ottla_client::{
+    Admin,
+    admin::{ConfigResource, GroupOffsets},
+};
 use ottla_health::{
     gaps::Gaps,
     lag::records_behind,
@@ -19,6 +22,7 @@ use crate::{
     failure::{Exit, Failure, Result},
     lookup::{self, Partition},
     position::{self, Position},
+    queue::create::WORK_QUEUE,
     table::{Table, row},
     terminal::{self, Consent},
 };
@@ -117,6 +121,14 @@ pub async fn run(admin: &Admin, flags: Flags, context: &Context) -> Result {
     Ok(())
 }
 
+async fn is_work_queue(admin: &Admin, id: &str) -> Result<bool> {
+    match admin.describe_configs([ConfigResource::group(id)]).await?.remove(0).1 {
+        Ok(config) => Ok(config.get(WORK_QUEUE).is_some_and(|it| it.value.as_deref() == Some("true"))),
+        Err(error) if error.code_name() == Some("INVALID_REQUEST") => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
 async fn plan(admin: &Admin, flags: &Flags, is_share: bool) -> Result<Vec<Planned>> {
     /// As a time, this is in 2001.
     const LOOKS_LIKE_A_TIME: i64 = 1_000_000_000_000;
@@ -127,11 +139,12 @@ async fn plan(admin: &Admin, flags: &Flags, is_share: bool) -> Result<Vec<Planne
         progress.iter().filter_map(|(partition, it)| Some((partition.clone(), it.committed?))).collect();
     let (partitions, moves): (Vec<_>, Vec<_>) = wanted(admin, flags, &committed).await?.into_iter().unzip();
     let own = BTreeSet::from_iter(committed.keys().map(|it| &*it.0));
-    if is_share
-        && !flags.share
-        && let Some(why) = foreign_topic(&own, partitions.iter().map(|it| &*it.0))
-    {
-        return Err(Failure::usage(why).hint("If you want that, add --share."));
+    if is_share && !flags.share {
+        // The kind matters only without a topic, and asking needs another permission.
+        let is_queue = own.is_empty() && is_work_queue(admin, id).await?;
+        if let Some(why) = foreign_topic(&own, is_queue, partitions.iter().map(|it| &*it.0)) {
+            return Err(Failure::usage(why).hint("If you want that, add --share."));
+        }
     }
     let logs = logs(admin, &partitions).await?;
     let mut plan = Vec::new();

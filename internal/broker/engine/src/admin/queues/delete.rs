@@ -126,7 +126,7 @@ pub async fn delete(
 
 /// Deletes only a group, and the letters that wait for its default dead-letter topic.
 ///
-/// It refuses a work queue that has a topic. The settings and the jobs would stay, so the next worker would run all jobs again.
+/// It refuses a work queue that has finished a job. The settings and the jobs would stay, so the next worker would run it again.
 pub async fn delete_group(
     broker: &Broker,
     groups: &Groups,
@@ -135,7 +135,7 @@ pub async fn delete_group(
 ) -> Result<(), GroupError> {
     check_no_job_is_held(broker, group).await?;
     if broker.live_settings().queue_settings(group).is_work_queue
-        && !broker.queues().progress(group).await?.is_empty()
+        && broker.queues().progress(group).await?.iter().any(|it| it.start.0 > 0 || it.finished_ahead > 0)
     {
         return Err(GroupError::WorkQueue);
     }

@@ -168,6 +168,9 @@ impl Decoder {
             return is_demanded
                 .then(|| Err(format!("the registry has no schema {} that this user may read", framed.name)));
         };
+        if is_guess && framed.may_be_integer() {
+            return None;
+        }
         if !self.for_decoding.grow(self.schemas.json_bytes_max, self.schemas.work_bytes_max, &self.memory) {
             self.lacks_memory = true;
             return Some(Err(LACKS_MEMORY.into()));

@@ -40,7 +40,7 @@ const BACKLOG_WITHOUT_MEMBERS: Fault = Fault {
     severity: Status::Warning,
     what: "Share groups have a backlog and no members.",
     why: "Nobody does their work. Retention may delete the records, or wait for them until the disk is full.",
-    fix: "Start the application. If it is gone for good, delete its group. This shows the backlog:",
+    fix: "Start the application. If it is gone for good, use `ottla queue delete`. This shows the backlog:",
 };
 
 /// Checks the share groups and the schedules. `None` if the cluster has neither.
