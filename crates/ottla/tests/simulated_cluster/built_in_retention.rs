@@ -326,7 +326,7 @@ fn a_retention_that_somebody_has_set_waits_for_nobody() {
 }
 
 #[test]
-fn a_member_without_a_commit_and_an_mqtt_session_keep_their_records_and_the_sessions_loss_is_reported() {
+fn a_group_without_a_commit_keeps_its_new_topic_and_the_loss_of_an_mqtt_session_is_reported() {
     simulate(1, |_| {
         let mut world = World::new(false);
         let mut device = world.device();
@@ -334,10 +334,11 @@ fn a_member_without_a_commit_and_an_mqtt_session_keep_their_records_and_the_sess
         device.disconnect();
         Client::connect(world.broker().mqtt_address(), &Hello::new("switch"))
             .publish(&Message::new("lamp", "on", 1));
+        heartbeat(world.broker(), "billing", "orders", 0);
         world.create("orders", json!({}));
         world.produce("orders", "k", Some(b"v"), 0);
         world.skip(7 * DAY - HOUR);
-        world.visit("billing", "orders");
+        heartbeat(world.broker(), "billing", "orders", -1);
         world.skip(10 * HOUR);
         assert_eq!(["orders", "mqtt"].map(|it| world.start_of(it)), [0, 0]);
         world.skip(30 * DAY);
