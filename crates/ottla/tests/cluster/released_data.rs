@@ -42,10 +42,6 @@ fn restore(archive: &str, arguments: &'static [&'static str]) -> Deployment {
         deployment.bucket.clear();
     }
     deployment.arguments = arguments;
-    // A command reads only the newest layout, which 0.6.0 has too.
-    if archive.starts_with("3b8623a") {
-        deployment.check_storage();
-    }
     deployment.start_missing();
     deployment
 }

@@ -241,11 +241,6 @@ impl fmt::Display for Reduced {
 }
 
 impl BrokerSettings {
-    /// The maximum number of partitions of all topics together.
-    pub const PARTITIONS_MAX: usize = 200_000;
-    /// The maximum number of partitions that one request creates, and so of `num.partitions`.
-    pub const NEW_PARTITIONS_MAX: u32 = 10_000;
-
     /// Sets one setting, by its name or an alias, and replaces its earlier value.
     ///
     /// # Errors

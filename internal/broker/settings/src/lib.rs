@@ -15,7 +15,6 @@
 //! | `change.rs`, `describe.rs` | apply a client's changes, and describe each value with its source |
 //! | `agreed.rs`, `remembered.rs` | the settings that a cluster's brokers share, and those that a restart keeps |
 //! | `variables.rs`, `generated_file.rs` | the names of the variables, and of the image's file, that hold settings |
-//! | `test_defaults.rs` | lets a test replace built-in defaults |
 //! | `page.rs` | generates the manual's page |
 //!
 //! Invariants: each stored value has the type and range of its row in the table. Resolving settings never
@@ -42,7 +41,6 @@ mod queues;
 mod remembered;
 mod start_rule;
 mod table;
-mod test_defaults;
 mod tiering;
 mod topic;
 mod validation;
@@ -77,8 +75,8 @@ pub use start_rule::StartRule;
 pub use table::{
     BROKER, CLIENT_METRICS, DELETION_PROTECTION, GROUP, Setting, TIMESTAMP_DIFFERENCE, TOPIC,
     foreign::KAFKA_NAMES,
+    test_defaults::{TEST_DEFAULTS, WaitLimits, check_test_defaults},
 };
-pub use test_defaults::{TEST_DEFAULTS, WaitLimits, check_test_defaults};
 pub use tiering::TIERING_ENABLE;
 pub use topic::{EffectiveTopicSettings, SEGMENT_BYTES_MIN, TopicSettings, awaited_groups, topic_default};
 pub use validation::{SubjectStrategy, VALIDATION_SETTINGS, Validation};

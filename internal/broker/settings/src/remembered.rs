@@ -7,8 +7,7 @@ use ottla_storage::StoredSettings;
 use crate::{
     BrokerSettings, Source,
     table::{BROKER, Setting},
-    topic::in_topic_unit,
-    value::Value,
+    value::{Value, in_topic_unit},
 };
 
 /// Each setting with its synonyms, in their order of precedence. The last one has the default.

@@ -348,6 +348,21 @@ pub enum Source {
     GroupConfig,
 }
 
+/// The value of a broker's setting in milliseconds, if its name has another unit.
+pub(crate) fn in_topic_unit(broker_name: &str, value: &Value) -> Value {
+    let factor = match broker_name.rsplit('.').next() {
+        Some("hours") => 3_600_000,
+        Some("minutes") => 60_000,
+        _ => 1,
+    };
+    match value {
+        // -1 means no limit in every unit.
+        Value::Number(-1) => Value::Number(-1),
+        Value::Number(number) => Value::Number(number.saturating_mul(factor)),
+        other => other.clone(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -74,7 +74,7 @@ scenario("the dialog for all brokers has their shared value, not the serving bro
   await user.clicks("Edit num.partitions");
   await user.fills({ Value: "2000000000" });
   await user.clicks("Save");
-  await user.sees("must be from 1 to 200000");
+  await user.sees("must be from 1 to 10000");
   await user.fills({ Value: "4" });
   await user.clicks("Save");
   await user.sees("4 1 all brokers");

@@ -7,12 +7,8 @@ use std::time::Duration;
 
 use ottla_records::{LogId, Offset, TimestampMs};
 
-use crate::{DeletionNotes, LogSettings};
-
 /// The broker notes the end of a growing log this many times within the built-in retention: every four hours.
 pub const ARRIVALS_PER_RETENTION: u32 = 42;
-
-const UNLIMITED: Offset = Offset(i64::MAX);
 
 /// Which settings of a log have their built-in values.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -48,27 +44,4 @@ impl Arrival {
     /// When a store adds its table of arrivals, each log gets one with this age and with no end. So older records expire by their
     /// timestamps, and an upgrade needs no space for another week of them.
     pub const AGE_AT_UPGRADE: Duration = Duration::from_hours(7 * 24);
-}
-
-impl LogSettings {
-    /// The offset before which `retention.ms` may delete records.
-    pub fn expirable_end(&self, notes: &DeletionNotes) -> Offset {
-        let BuiltInHolds { young, awaited } = notes.built_in_holds();
-        if self.built_in.retention { young.min(awaited) } else { UNLIMITED }
-    }
-
-    /// The same if space is so short that readers cannot have their records.
-    pub fn expirable_end_without_readers(&self, notes: &DeletionNotes) -> Offset {
-        if self.built_in.retention { notes.built_in_holds().young } else { UNLIMITED }
-    }
-
-    /// The offset before which compaction may remove tombstones.
-    pub fn tombstones_end(&self, notes: &DeletionNotes) -> Offset {
-        if self.built_in.tombstones { notes.built_in_holds().awaited } else { UNLIMITED }
-    }
-
-    /// How much later than its timestamp says a record may expire, because arrivals are not exact.
-    pub fn arrival_delay(&self) -> Duration {
-        self.retention_age.filter(|_| self.built_in.retention).unwrap_or_default() / ARRIVALS_PER_RETENTION
-    }
 }

@@ -27,9 +27,11 @@ use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    AbortedSearch, BuiltIn, Compaction, DeletionNotes, DiskFile, LogMemory, LogTraffic, OpenTransaction,
-    Tiering, Tiers,
+    ARRIVALS_PER_RETENTION, AbortedSearch, BuiltIn, BuiltInHolds, Compaction, DeletionNotes, DiskFile,
+    LogMemory, LogTraffic, OpenTransaction, Tiering, Tiers,
 };
+
+const UNLIMITED: Offset = Offset(i64::MAX);
 
 /// The settings of a topic that its logs use.
 #[derive(Clone, Debug, PartialEq)]
@@ -64,6 +66,27 @@ impl LogSettings {
     /// disk, so a tiered view keeps its records.
     pub fn for_view(self, of_topic: Option<Compaction>) -> Self {
         Self { compaction: of_topic.filter(|_| self.tiering.is_none()).map(Compaction::of_view), ..self }
+    }
+
+    /// The offset before which `retention.ms` may delete records.
+    pub fn expirable_end(&self, notes: &DeletionNotes) -> Offset {
+        let BuiltInHolds { young, awaited } = notes.built_in_holds();
+        if self.built_in.retention { young.min(awaited) } else { UNLIMITED }
+    }
+
+    /// The same if space is so short that readers cannot have their records.
+    pub fn expirable_end_without_readers(&self, notes: &DeletionNotes) -> Offset {
+        if self.built_in.retention { notes.built_in_holds().young } else { UNLIMITED }
+    }
+
+    /// The offset before which compaction may remove tombstones.
+    pub fn tombstones_end(&self, notes: &DeletionNotes) -> Offset {
+        if self.built_in.tombstones { notes.built_in_holds().awaited } else { UNLIMITED }
+    }
+
+    /// How much later than its timestamp says a record may expire, because arrivals are not exact.
+    pub fn arrival_delay(&self) -> Duration {
+        self.retention_age.filter(|_| self.built_in.retention).unwrap_or_default() / ARRIVALS_PER_RETENTION
     }
 
     /// The offset before which compaction may remove records.

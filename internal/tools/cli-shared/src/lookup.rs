@@ -66,6 +66,8 @@ pub async fn wait_until_known(admin: &Admin, names: &[String], partitions: usize
 pub const ORDER_VIEW: &str = "order.view";
 /// The setting that names the ordered topic of a view.
 pub const ORDER_TOPIC: &str = "order.topic";
+/// The setting of a share group that `ottla queue create` has made.
+pub const WORK_QUEUE: &str = "share.work.queue.enable";
 /// The setting of a topic that passes its records on when they are due.
 pub const SCHEDULE_TARGET: &str = "schedule.target";
 /// The topic settings that tie a dead-letter topic that the broker has created to its group, and to the topics of its jobs.

@@ -21,8 +21,8 @@ use crate::{
     failure::Result,
     group::lag,
     lookup, position,
-    queue::waiting,
     terminal::{Consent, note},
+    waiting_jobs,
 };
 
 /// The change may be the cure for a broker that does not answer, so the command does not wait longer for a fact.
@@ -67,7 +67,7 @@ pub async fn confirm_deletion(
         let deadline = Instant::now() + PATIENCE;
         // Records can outlive their schedule. With `--yes`, no answer depends on such a rare case.
         for &(topic, has_schedule) in sources.iter().filter(|it| it.1 || !consent.is_given()) {
-            let count = timeout_at(deadline, waiting::count(admin, topic)).await.ok().flatten();
+            let count = timeout_at(deadline, waiting_jobs::count(admin, topic)).await.ok().flatten();
             plan.effects.extend(cancellation(topic, count.or((!has_schedule).then_some(0))));
         }
         plan

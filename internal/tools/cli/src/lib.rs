@@ -36,6 +36,7 @@ mod topic;
 mod transaction;
 pub mod user;
 mod user_lock;
+mod waiting_jobs;
 
 use std::process::ExitCode;
 

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The maximum number of partitions of all topics together. Their memory has a limit too.
-pub const PARTITIONS_MAX: usize = BrokerSettings::PARTITIONS_MAX;
+pub const PARTITIONS_MAX: usize = 200_000;
 /// The peak of a partition with records. `docs/internals/memory.md` has the measurements.
 const PARTITION_BYTES: usize = 2560;
 /// The same for a topic without its partitions.

@@ -5,7 +5,7 @@ use super::{
     ZSTD_LEVELS,
 };
 use crate::{
-    BUDGET_BYTES_MIN, BrokerSettings,
+    BUDGET_BYTES_MIN,
     value::{Kind, Valid},
 };
 
@@ -411,7 +411,8 @@ pub static BROKER: &[Setting] = &[
          quarter faster if the clients run on other machines, and slower if they run on the same one.",
     ),
     broker("num.partitions", Kind::Int, "1")
-        .valid(Valid::Between(1, BrokerSettings::NEW_PARTITIONS_MAX as i64))
+        // One request creates no more partitions.
+        .valid(Valid::Between(1, 10_000))
         .dynamic().doc("The number of partitions of a new topic if the client does not give one."),
     broker("offset.metadata.max.bytes", Kind::Int, "4096")
         .valid(Valid::AtLeast(0))

@@ -12,6 +12,7 @@ mod broker;
 mod client_metrics;
 pub(crate) mod foreign;
 mod group;
+pub(crate) mod test_defaults;
 mod topic;
 
 use std::iter;
@@ -23,10 +24,7 @@ pub use self::{
     topic::{DELETION_PROTECTION, TIMESTAMP_DIFFERENCE, TOPIC},
 };
 
-use crate::{
-    test_defaults::test_default,
-    value::{Kind, Valid, Value},
-};
+use crate::value::{Kind, Valid, Value};
 
 /// A setting: one row of the tables.
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +62,7 @@ impl Setting {
 
     /// The default, if it has one.
     pub fn default_value(&self) -> Option<Value> {
-        test_default(self).or_else(|| self.kind.parse(self.default?).ok())
+        test_defaults::test_default(self).or_else(|| self.kind.parse(self.default?).ok())
     }
 
     /// Finds a setting by its name or an alias.

@@ -12,7 +12,7 @@ use crate::{
     table::{BROKER, Setting, TIMESTAMP_DIFFERENCE, TOPIC},
     tiering,
     validation::Validation,
-    value::{Value, Values},
+    value::{Value, Values, in_topic_unit},
 };
 
 /// A lower `segment.bytes` counts as this, which is Kafka 4's minimum. Otherwise each batch could take three files.
@@ -150,20 +150,6 @@ pub fn topic_default(setting: &Setting, brokers: &[&BTreeMap<String, String>]) -
         let value = Setting::find(BROKER, name).and_then(|known| known.parse(text).ok());
         Some(value.map_or(text.clone(), |value| in_topic_unit(name, &value).to_string()))
     })
-}
-
-pub(crate) fn in_topic_unit(broker_name: &str, value: &Value) -> Value {
-    let factor = match broker_name.rsplit('.').next() {
-        Some("hours") => 3_600_000,
-        Some("minutes") => 60_000,
-        _ => 1,
-    };
-    match value {
-        // -1 means no limit in every unit.
-        Value::Number(-1) => Value::Number(-1),
-        Value::Number(number) => Value::Number(number.saturating_mul(factor)),
-        other => other.clone(),
-    }
 }
 
 pub(crate) struct Resolved<'a> {

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use ottla_storage::{ORDER_TOPIC, ORDER_VIEW};
 
 pub use self::effective::{EffectiveTopicSettings, SEGMENT_BYTES_MIN, topic_default};
-pub(crate) use self::effective::{Resolved, from_broker, in_topic_unit};
+pub(crate) use self::effective::{Resolved, from_broker};
 use crate::{
     DEAD_LETTERS_ENABLE, DELETION_PROTECTION, LETTER_GROUP, LETTER_SOURCES, SCHEDULE_KEEP_PARTITION,
     SCHEDULE_TARGET, WAIT_FOR_GROUPS,

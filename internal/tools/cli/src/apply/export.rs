@@ -18,7 +18,7 @@ use crate::{
     failure::{Exit, Failure, Result},
     lookup::{self, LETTER_GROUP, ORDER_TOPIC},
     profile_file::{toml_key, toml_string},
-    queue::create::{LETTERS_TOPIC, WORK_QUEUE, is_of_group},
+    queue::create::{LETTERS_TOPIC, is_of_group},
     terminal::{self, Consent, escaped_json, note},
 };
 
@@ -103,7 +103,8 @@ async fn queues(admin: &Admin, defaults: &mut TopicDefaults, context: &Context) 
         let Some(topics) = context.check(lookup::queue_topics(admin, &name).await) else { continue };
         let own = settings::own(&config);
         let letters = own.get(LETTERS_TOPIC).filter(|it| !it.is_empty() && !topics.contains(it));
-        let Some(letters) = letters.filter(|_| own.contains_key(WORK_QUEUE) && !topics.is_empty()) else {
+        let Some(letters) = letters.filter(|_| own.contains_key(lookup::WORK_QUEUE) && !topics.is_empty())
+        else {
             note(&format!("The file omits the share group {name}, because it is not a complete queue."));
             continue;
         };

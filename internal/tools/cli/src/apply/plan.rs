@@ -24,7 +24,7 @@ use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     lookup::{self, ORDER_VIEW},
-    queue::create::{LETTERS_AT_RISK, LETTERS_TOPIC, WORK_QUEUE, choose_letters, warn_of_compaction},
+    queue::create::{LETTERS_AT_RISK, LETTERS_TOPIC, choose_letters, warn_of_compaction},
     quota,
     terminal::note,
     user::{MECHANISMS, check_new_user, try_password},
@@ -200,7 +200,7 @@ impl Planner<'_> {
     async fn queue(&self, name: &str, queue: &Queue) -> Result<Vec<Step>> {
         let group = ConfigResource::group(name);
         let config = match self.admin.describe_configs([group.clone()]).await?.remove(0).1 {
-            Ok(config) if config.get(WORK_QUEUE).is_some() => config,
+            Ok(config) if config.get(lookup::WORK_QUEUE).is_some() => config,
             Err(error) if error.code_name() != Some("INVALID_REQUEST") => return Err(error.into()),
             _ => return Err(Failure::other("queues need an Ottla broker")),
         };

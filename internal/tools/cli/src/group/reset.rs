@@ -22,7 +22,6 @@ use crate::{
     failure::{Exit, Failure, Result},
     lookup::{self, Partition},
     position::{self, Position},
-    queue::create::WORK_QUEUE,
     table::{Table, row},
     terminal::{self, Consent},
 };
@@ -123,7 +122,9 @@ pub async fn run(admin: &Admin, flags: Flags, context: &Context) -> Result {
 
 async fn is_work_queue(admin: &Admin, id: &str) -> Result<bool> {
     match admin.describe_configs([ConfigResource::group(id)]).await?.remove(0).1 {
-        Ok(config) => Ok(config.get(WORK_QUEUE).is_some_and(|it| it.value.as_deref() == Some("true"))),
+        Ok(config) => {
+            Ok(config.get(lookup::WORK_QUEUE).is_some_and(|it| it.value.as_deref() == Some("true")))
+        }
         Err(error) if error.code_name() == Some("INVALID_REQUEST") => Ok(false),
         Err(error) => Err(error.into()),
     }

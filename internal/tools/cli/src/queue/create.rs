@@ -13,14 +13,14 @@ use crate::{
     config,
     context::{Context, Pair, setting},
     failure::{Failure, Result},
-    lookup, operator,
+    lookup::{self, WORK_QUEUE},
+    operator,
     position::Position,
     retention,
     table::{Table, row},
     terminal::{self, Consent},
 };
 
-pub const WORK_QUEUE: &str = "share.work.queue.enable";
 pub const OFFSET_RESET: &str = "share.auto.offset.reset";
 pub const LETTERS_TOPIC: &str = "errors.deadletterqueue.topic.name";
 

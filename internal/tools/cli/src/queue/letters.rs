@@ -3,13 +3,13 @@
 use clap::value_parser;
 use ottla_operator::{Letter, LetterList, OperatorCall};
 
-use super::waiting::time_cell;
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},
     lookup, operator,
     table::{Format, Table, row},
     terminal,
+    waiting_jobs::time_cell,
 };
 
 const COLUMNS: &[&str] = &["letter", "time", "job", "deliveries", "reason", "preview", "output"];

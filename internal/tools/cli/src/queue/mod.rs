@@ -6,11 +6,10 @@ mod describe;
 mod letters;
 mod list;
 mod retry;
-pub(crate) mod waiting;
 mod work;
 
 pub(crate) use self::control::PAUSED;
-use crate::{context::Context, failure::Result, terminal::Consent};
+use crate::{context::Context, failure::Result, terminal::Consent, waiting_jobs};
 
 /// The subcommands of `ottla queue`.
 #[derive(Debug, clap::Subcommand)]
@@ -58,9 +57,9 @@ pub enum Command {
     /// Dismiss dead letters without retrying their jobs. The letters stay in their topic
     Discard(retry::DiscardFlags),
     /// List the scheduled jobs of a topic that has a schedule.target
-    Waiting(waiting::ListFlags),
+    Waiting(waiting_jobs::ListFlags),
     /// Cancel the scheduled jobs of a key, or all of a topic
-    Cancel(waiting::CancelFlags),
+    Cancel(waiting_jobs::CancelFlags),
 }
 
 /// Runs a subcommand.
@@ -69,8 +68,8 @@ pub async fn run(command: Command, context: &Context) -> Result {
         Command::Create(flags) => create::run(flags, context).await,
         Command::Work(flags) => work::run(flags, context).await,
         Command::Describe { queues } => describe::run(queues, context).await,
-        Command::Waiting(flags) => waiting::list(flags, context).await,
-        Command::Cancel(flags) => waiting::cancel(flags, context).await,
+        Command::Waiting(flags) => waiting_jobs::list(flags, context).await,
+        Command::Cancel(flags) => waiting_jobs::cancel(flags, context).await,
         Command::List => list::run(context).await,
         Command::Pause { queue } => control::set_paused(&queue, true, context).await,
         Command::Resume { queue } => control::set_paused(&queue, false, context).await,

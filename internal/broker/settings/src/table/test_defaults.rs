@@ -4,11 +4,8 @@
 
 use std::{collections::BTreeMap, env, sync::LazyLock, time::Duration};
 
-use crate::{
-    table::{BROKER, Setting},
-    topic::in_topic_unit,
-    value::Value,
-};
+use super::{BROKER, Setting};
+use crate::value::{Value, in_topic_unit};
 
 pub const TEST_DEFAULTS: &str = "OTTLA_TEST_DEFAULTS";
 const WAIT_MAX: &str = "retention.wait.max.ms";
@@ -42,7 +39,7 @@ pub fn check_test_defaults() -> Result<(), &'static str> {
 }
 
 /// The default that the variable gives a setting. That of a topic or a group comes from the broker's settings for it.
-pub(crate) fn test_default(setting: &Setting) -> Option<Value> {
+pub(super) fn test_default(setting: &Setting) -> Option<Value> {
     let inherited = |name: &&str| Some(in_topic_unit(name, replaced(name)?));
     replaced(setting.name).cloned().or_else(|| setting.broker.iter().find_map(inherited))
 }
