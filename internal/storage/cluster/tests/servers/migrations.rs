@@ -21,9 +21,9 @@ async fn old_site(setup: &str) -> (Site, Observer) {
     member.meta.close();
     let undo = "INSERT INTO chunk SELECT * FROM chunk_1; ALTER TABLE blob DROP chunk_table;
                 DO $$ BEGIN FOR number IN 1..128 LOOP EXECUTE 'DROP TABLE chunk_' || number; END LOOP; END $$;
-                DROP TABLE chunk_table, commit_right, commit_count, offset_repeat, offset_stamp, security_change;
+                DROP TABLE chunk_table, commit_right, commit_count, offset_repeat, offset_stamp, security_change, arrival;
                 DROP FUNCTION stamp_offsets, refuse_old_release CASCADE; ALTER TABLE group_offset DROP repeat_id;
-                DELETE FROM fact WHERE name LIKE '%tables'; UPDATE counter SET value = 1 WHERE name = 'format'";
+                DELETE FROM fact WHERE name LIKE '%table%'; UPDATE counter SET value = 1 WHERE name = 'format'";
     observer.sql(undo).await;
     POSTGRES.sql(&site.database, &format!("SET search_path = ottla; {setup}"));
     (site, observer)
