@@ -310,7 +310,7 @@ fn an_invalid_setting_ends_with_2_and_helpful_output() {
     let dir = dir();
     let check = |args: &[&str], texts: &[&str]| check_refused(dir.path(), args, 2, texts);
     check(&["--set", "num.partition=3"], &["--set", "num.partition", "did you mean num.partitions?"]);
-    check(&["--set", "num.partitions=0"], &["--set", "num.partitions", "from 1 to 200000"]);
+    check(&["--set", "num.partitions=0"], &["--set", "num.partitions", "from 1 to 10000"]);
     check(&["--set", "retention.bytes=1"], &["--set", "did you mean log.retention.bytes?"]);
     check(&["--memory", "1MiB"], &["--memory", "memory.budget", "32 MiB"]);
     check(&["--listen", "localhost"], &["--listen", "localhost", "HOST:PORT"]);

@@ -232,13 +232,13 @@ fn a_new_user_takes_the_allows_of_a_token_only_after_a_confirmation() {
 }
 
 #[test]
-fn kafkas_request_accepts_every_name() {
+fn kafkas_request_refuses_the_name_that_stands_for_all_users() {
     let web = start();
     let admin = Kafka::builder([web.broker.addresses[0].to_string()]).build().unwrap().admin();
     let changes =
         ["*", "good"].map(|it| UserChange::set_password(it, ScramMechanism::Sha512, "a", 4096).unwrap());
     let results = block_on(admin.alter_users(changes)).unwrap();
-    assert!(results.iter().all(|it| it.1.is_ok()), "{results:?}");
+    assert_eq!(Vec::from_iter(results.iter().map(|it| it.1.is_ok())), [false, true], "{results:?}");
 }
 
 #[test]

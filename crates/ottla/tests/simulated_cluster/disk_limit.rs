@@ -179,11 +179,15 @@ fn open_dead_letters_are_held_and_the_former_topic_of_a_running_group_is_not() {
         broker.review_groups();
         deletion_notes(&*broker.broker().topics().named(topic).unwrap().partitions[0]).hold().unwrap().0
     };
-    for topic in ["jobs", "dlq.jobs", "old", "new"] {
+    for topic in ["jobs", "old", "new"] {
         create(&broker, topic);
         (0..2).for_each(|_| assert_eq!(produce(&broker, topic, 1).0, 200));
     }
+    create(&broker, "dlq.jobs");
     let shell = Shell::new(broker.address());
+    let headers = ["group=jobs", "topic=jobs", "partition=0", "offset=0"]
+        .map(|it| format!("--header __dlq.errors.{it}"));
+    shell.check(&format!("seq 2 | ottla produce dlq.jobs -q {}", headers.join(" ")), "");
     shell.check("ottla queue create jobs >out 2>&1", "");
     assert_eq!(hold("dlq.jobs"), 0);
     commit(&broker, "ottla-resend.jobs", "dlq.jobs", 1);

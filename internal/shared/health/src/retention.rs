@@ -380,8 +380,12 @@ mod tests {
             leaders: Vec::new(),
         };
         for (leaders, start, end) in [
-            ([Some(1), Some(2), None], "loses up to 2000 of its 3600 records.", "other brokers: 1000."),
-            ([Some(1); 3], "Topic orders keeps records only while", "other brokers: 3000."),
+            (
+                [Some(1), Some(2), None],
+                "loses up to 2000 of its 3600 records.",
+                "1000 more records if partitions move to other brokers.",
+            ),
+            ([Some(1); 3], "Topic orders loses 3000 records", "if partitions move to other brokers."),
             ([Some(3); 3], "loses up to 3000 of its 3600 records.", "until those expire."),
         ] {
             change.leaders = leaders.into();
