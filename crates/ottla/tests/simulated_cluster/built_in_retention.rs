@@ -342,8 +342,11 @@ fn a_group_without_a_commit_keeps_its_new_topic_and_the_loss_of_an_mqtt_session_
         world.skip(10 * HOUR);
         assert_eq!(["orders", "mqtt"].map(|it| world.start_of(it)), [0, 0]);
         world.skip(30 * DAY);
-        world.broker().review_groups();
         assert_eq!(["orders", "mqtt"].map(|it| world.start_of(it)), [1, 1]);
+        until(|| {
+            world.broker().review_groups();
+            !world.broker().measured("records-lost").is_empty()
+        });
         let lost = "topic mqtt: retention has deleted an unknown number of records of topic mqtt";
         assert_eq!(world.broker().measured("records-lost"), [lost]);
     });

@@ -35,13 +35,19 @@ impl Server {
     pub(crate) async fn keep_awaited_records(&self) {
         let told = Told(self.broker().env().mqtt_backlogs());
         let mut reported = BTreeMap::new();
+        let mut earlier = Offsets::new();
         loop {
             let began = Instant::now();
             let starts = self.logs.borrow().iter().map(|(id, log)| (*id, log.bounds().log_start)).collect();
             match self.first_awaited().await {
                 Ok(firsts) => {
-                    self.report_losses(&firsts, &starts, &reported);
+                    // The indexer may already have removed the deleted backlog of a parked session, which only the last search has seen.
+                    let lowest = |(log, first): (&LogId, &Offset)| {
+                        (*log, *first.min(earlier.get(log).unwrap_or(first)))
+                    };
+                    self.report_losses(&firsts.iter().map(lowest).collect(), &starts, &reported);
                     reported = starts;
+                    earlier.clone_from(&firsts);
                     let logs = self.logs.borrow();
                     told.0.set(
                         firsts
