@@ -41,7 +41,7 @@ impl Server {
             let starts = self.logs.borrow().iter().map(|(id, log)| (*id, log.bounds().log_start)).collect();
             match self.first_awaited().await {
                 Ok(firsts) => {
-                    // The indexer may already have removed the deleted backlog of a parked session, which only the last search has seen.
+                    // The indexer removes deleted records from the backlog of a parked session. So the previous search counts too.
                     let lowest = |(log, first): (&LogId, &Offset)| {
                         (*log, *first.min(earlier.get(log).unwrap_or(first)))
                     };

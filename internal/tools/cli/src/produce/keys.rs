@@ -28,12 +28,12 @@ const FILTER_BYTES: usize = 32 << 20;
 const GROWTH_INTERVAL: Duration = Duration::from_secs(60);
 const CLEANUP_POLICY: &str = "cleanup.policy";
 
-/// What the command knows about the keys of its topic.
+/// Holds the hash that places the keys of the topic, and the index that finds their partitions for tombstones.
 pub struct Keys {
     admin: Admin,
     topic: Arc<str>,
     reader: RangeReader,
-    /// It has no partitions while the topic does not exist.
+    /// The placement has no partitions while the topic does not exist.
     placement: Placement,
     /// The hash is chosen once, so that the records of a key stay in order.
     has_hash: bool,

@@ -41,7 +41,7 @@ pub(super) struct Hit {
     before: Counts,
 }
 
-/// What a partition has next.
+/// Tells whether the next record of a partition matches the search.
 #[derive(Clone, Copy, Eq, Ord, PartialEq, PartialOrd)]
 pub(super) enum Standing {
     NoMatch,
