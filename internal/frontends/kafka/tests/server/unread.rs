@@ -313,6 +313,10 @@ fn a_stopped_group_is_judged_by_its_position_in_a_topic_that_was_created_again()
     commit_one(&mut site.client, "billing", &topic, 0, 0);
     delete_orders(&mut site);
     let topic = create(&mut site.client, "orders", 1);
+    // The coordinator stores the group's new offset in the background. The clock must not jump before that.
+    let has_offset = || block_thread_on(site.broker.storage().groups().has_offsets("billing")).unwrap();
+    site.broker.review_groups();
+    assert!(eventually(has_offset));
     site.produce(&topic, 50);
     site.wait(6);
     assert_eq!(site.subjects("group-stuck"), ["billing"]);
