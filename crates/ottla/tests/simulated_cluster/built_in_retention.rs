@@ -26,10 +26,11 @@ const WAIT_MAX: i64 = 30 * DAY;
 /// A record may stay this long after nobody needs it any more.
 const ERASURE: i64 = 2 * DAY;
 const CHECK: Duration = Duration::from_secs(1);
-const SETTINGS: [&str; 4] = [
+const SETTINGS: [&str; 5] = [
     "http.listen=127.0.0.1:0",
     "log.retention.check.interval.ms=1000",
     "log.cleaner.backoff.ms=1000",
+    "offsets.retention.check.interval.ms=1000",
     "mqtt.max.session.expiry.ms=31536000000",
 ];
 const MIRROR: &str = "ottla-mirror.1";
@@ -350,6 +351,33 @@ fn a_group_without_a_commit_keeps_its_new_topic_and_the_loss_of_an_mqtt_session_
         let lost = "topic mqtt: retention has deleted an unknown number of records of topic mqtt";
         assert_eq!(world.broker().measured("records-lost"), [lost]);
     });
+}
+
+#[test]
+fn a_group_that_left_an_older_topic_without_a_commit_keeps_its_records_for_a_week() {
+    for is_cluster in [false, true] {
+        simulate(1, |_| {
+            let mut world = World::new(is_cluster);
+            let visit = |world: &World, group| {
+                [0, -1].into_iter().for_each(|epoch| drop(heartbeat(world.broker(), group, "orders", epoch)));
+            };
+            let is_listed = |world: &World| world.call("GET", "groups", Value::Null).contains("billing");
+            world.create("orders", json!({}));
+            world.produce("orders", "old", Some(b"v"), 0);
+            world.skip(4 * DAY);
+            world.produce("orders", "new", Some(b"v"), 0);
+            visit(&world, "billing");
+            world.skip(6 * DAY);
+            assert_eq!((world.start_of("orders"), is_listed(&world)), (0, true));
+            // The first record has expired before this group began.
+            visit(&world, "shipping");
+            world.skip(3 * DAY);
+            world.skip(DAY);
+            assert_eq!((world.start_of("orders"), is_listed(&world)), (1, false));
+            world.skip(4 * DAY);
+            assert_eq!(world.start_of("orders"), 2);
+        });
+    }
 }
 
 #[test]

@@ -34,20 +34,13 @@ impl Server {
     /// Never returns.
     pub(crate) async fn keep_awaited_records(&self) {
         let told = Told(self.broker().env().mqtt_backlogs());
-        let mut reported = BTreeMap::new();
         let mut earlier = Offsets::new();
         loop {
             let began = Instant::now();
             let starts = self.logs.borrow().iter().map(|(id, log)| (*id, log.bounds().log_start)).collect();
             match self.first_awaited().await {
                 Ok(firsts) => {
-                    // The indexer removes deleted records from the backlog of a parked session. So the previous search counts too.
-                    let lowest = |(log, first): (&LogId, &Offset)| {
-                        (*log, *first.min(earlier.get(log).unwrap_or(first)))
-                    };
-                    self.report_losses(&firsts.iter().map(lowest).collect(), &starts, &reported);
-                    reported = starts;
-                    earlier.clone_from(&firsts);
+                    earlier = self.report_losses(&firsts, &starts, &earlier);
                     let logs = self.logs.borrow();
                     told.0.set(
                         firsts
@@ -65,18 +58,24 @@ impl Server {
         }
     }
 
-    /// `starts` are the starts of the logs before the search, and `reported` those before the last one.
-    fn report_losses(&self, firsts: &Offsets, starts: &Offsets, reported: &Offsets) {
+    /// Reports the logs that have lost awaited records. Returns the first awaited record that each log still has.
+    ///
+    /// `starts` are the starts of the logs before the search. It compares them with the `earlier` result, because the indexer
+    /// removes deleted records from the backlog of a parked session before a search sees them.
+    fn report_losses(&self, firsts: &Offsets, starts: &Offsets, earlier: &Offsets) -> Offsets {
         let hub = self.hub.borrow();
+        let mut remaining = Offsets::new();
         for (id, log) in self.logs.borrow().iter() {
             if let (Some(first), Some(start), Some(position)) =
                 (firsts.get(id), starts.get(id), hub.positions.get(id))
-                && first < start
-                && reported.get(id) != Some(start)
             {
-                note_loss_of_mqtt(self.broker(), &position.topic, &**log);
+                if earlier.get(id).unwrap_or(first) < start {
+                    note_loss_of_mqtt(self.broker(), &position.topic, &**log);
+                }
+                remaining.insert(*id, *first.max(start));
             }
         }
+        remaining
     }
 
     async fn first_awaited(&self) -> Result<Offsets, IndexError> {

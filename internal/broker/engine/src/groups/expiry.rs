@@ -24,6 +24,7 @@ use ottla_storage::{
 };
 
 use super::{
+    documents::last_member_left_at,
     error::GroupError,
     group::{EMPTY, Group},
     handle::Groups,
@@ -217,6 +218,10 @@ impl Sweep<'_> {
                 // Otherwise the topic would count as younger than the members again.
                 group.newest_log = topics.newest_log();
                 group.note_deleted_offsets(&old, &offsets, &topics);
+                let left_at = group.row.as_ref().and_then(last_member_left_at).map_or(now, TimestampMs::get);
+                for topic in old_topics.iter().filter_map(|id| topics.with_id(*id)) {
+                    group.interests.note_left(topic.name.clone(), left_at);
+                }
                 step.outcome.earlier_write = Some(parts.env.storage.groups().delete_offsets(&group.id, old));
             }
             Ok(())

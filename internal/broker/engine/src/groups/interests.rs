@@ -11,7 +11,7 @@ use std::{
 use futures_util::future::OptionFuture;
 use ottla_coordinator::{Token, classic};
 use ottla_records::{LeaderEpoch, Offset, TopicId};
-use ottla_storage::{GroupChange, GroupKind, GroupRow, OffsetKey, OffsetRow, StateStoreError};
+use ottla_storage::{GroupChange, GroupKind, GroupRow, OffsetKey, OffsetRow, StateStoreError, limit_of_age};
 
 use super::{
     classic_group::remove_members,
@@ -23,7 +23,7 @@ use super::{
     start_positions::end_watches,
     step::Step,
 };
-use crate::{Topics, quoted, topics::losses::offsets_of};
+use crate::{Topics, quoted, settings::WaitLimits, topics::losses::offsets_of};
 
 /// Whether a row exists only for the interests of a group that never had members.
 pub(super) fn is_bare(row: &GroupRow) -> bool {
@@ -85,7 +85,8 @@ impl Group {
         if !names.is_empty() {
             self.noted_ends.retain_topics(|id| topics.with_id(id).is_some_and(|it| names.contains(&it.name)));
         }
-        let dropped = self.interests.follow_subscription(&names, &topics, self.newest_log, now);
+        let idle_limit = limit_of_age(&parts.env.time, WaitLimits::built_in().idle).0;
+        let dropped = self.interests.follow_subscription(&names, &topics, self.newest_log, now, idle_limit);
         if dropped > 0 {
             let why = format!("group {} has too many, so it has forgotten {dropped}", quoted(&self.id));
             parts.env.failures.task_failed("remembering the deleted topics of a group", &why);

@@ -31,6 +31,9 @@ const IDLE_MAX: usize = 10_000;
 #[serde(default)]
 pub(crate) struct Interests {
     topics: BTreeMap<Arc<str>, Interest>,
+    /// The topics that members have read without a commit, and when that ended. They give no offsets, but the built-in retention waits there.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    left_topics: BTreeMap<Arc<str>, i64>,
     /// Whether a client has committed for the group.
     has_committed: bool,
     /// When the group first had members or a commit. `None` if that is unknown.
@@ -72,7 +75,7 @@ struct Interest {
 
 impl Interests {
     pub(crate) fn is_empty(&self) -> bool {
-        self.topics.is_empty()
+        self.topics.is_empty() && self.left_topics.is_empty()
     }
 
     pub(crate) fn has_committed(&self) -> bool {
@@ -88,17 +91,21 @@ impl Interests {
         self.empty_since
     }
 
-    /// For how long a group has run that stopped at this time.
-    pub(crate) fn lifetime_ms(&self, stopped_at: i64) -> Option<i64> {
-        self.began_at.map(|it| stopped_at.saturating_sub(it))
+    /// For how long the group has existed at this time.
+    pub(crate) fn lifetime_ms(&self, at: i64) -> Option<i64> {
+        self.began_at.map(|it| at.saturating_sub(it))
     }
 
     pub(crate) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
         self.topics.keys()
     }
 
+    pub(crate) fn left_after(&self, time: i64) -> impl Iterator<Item = &Arc<str>> {
+        self.left_topics.iter().filter(move |(_, at)| **at > time).map(|(name, _)| name)
+    }
+
     pub(crate) fn held_bytes(&self) -> usize {
-        self.topics.keys().map(|name| INTEREST_BYTES + name.len()).sum()
+        self.topics.keys().chain(self.left_topics.keys()).map(|name| INTEREST_BYTES + name.len()).sum()
     }
 
     /// Whether they must be stored. The next call returns `false` unless they change again.
@@ -109,6 +116,14 @@ impl Interests {
     /// Ends the interest in a topic.
     pub(crate) fn forget(&mut self, name: &str) {
         self.is_changed |= self.topics.remove(name).is_some();
+    }
+
+    /// Notes that the group has read a topic without a commit until this time.
+    pub(crate) fn note_left(&mut self, name: Arc<str>, at: i64) {
+        if self.left_topics.len() < IDLE_MAX {
+            self.left_topics.insert(name, at);
+            self.is_changed = true;
+        }
     }
 
     pub(crate) fn clear(&mut self) {
@@ -251,12 +266,14 @@ impl Interests {
     /// Begins an interest in each subscribed topic, and ends those that the group no longer needs. Returns how many idle ones had to go early.
     ///
     /// The logs after `newest_log` are younger than all members. A member that adds such a topic has probably waited for it with a pattern.
+    /// It forgets the topics that the group had left by `idle_limit`.
     pub(crate) fn follow_subscription(
         &mut self,
         subscribed: &HashSet<Arc<str>>,
         topics: &Topics,
         newest_log: LogId,
         now: i64,
+        idle_limit: i64,
     ) -> usize {
         for name in subscribed {
             if let Some(interest) = self.topics.get_mut(name) {
@@ -276,6 +293,7 @@ impl Interests {
         if !subscribed.is_empty() {
             self.note_empty(false, now);
         }
+        let mut left = Vec::new();
         self.topics.retain(|name, interest| {
             let topic = topics.named(name);
             let has_offsets = self.has_committed || interest.given_from.is_some();
@@ -284,8 +302,14 @@ impl Interests {
             let is_awaited = interest.is_unconfirmed || topic.is_none_or(|it| interest.is_behind(it));
             let stays = idle_since.is_none_or(|it| is_awaited && now.saturating_sub(it) <= IDLE_MS_MAX);
             self.is_changed |= mem::replace(&mut interest.idle_since, idle_since) != idle_since || !stays;
+            left.extend((!stays && !is_awaited).then(|| name.clone()));
             stays
         });
+        left.into_iter().for_each(|name| self.note_left(name, now));
+        let over = self.left_topics.extract_if(.., |name, at| {
+            *at <= idle_limit || subscribed.contains(name) || topics.named(name).is_none()
+        });
+        self.is_changed |= over.count() > 0;
         if self.is_empty() {
             self.clear();
         }

@@ -17,6 +17,7 @@ use tokio::time::timeout;
 
 use super::{
     arrivals::Arrivals,
+    observe::READ_TIMEOUT,
     readers::{Reader, Readers},
 };
 use crate::{
@@ -29,9 +30,8 @@ use crate::{
 const LOGS_AT_ONCE: usize = 200;
 /// A log that only compaction shortens gets this many arrivals while a tombstone can wait.
 const ARRIVALS_PER_WAIT: u32 = 30;
-/// Before it names a reader, a review reads at most this many partitions of a topic, each for at most this long.
+/// Before it names a reader, a review reads at most this many partitions of a topic.
 const READS_PER_TOPIC: usize = 3;
-const READ_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The ends of the logs before a review has read any position. Later records stay until the next one, because a new reader may want them.
 pub(super) struct Ends(HashMap<LogId, Offset>);
@@ -151,7 +151,10 @@ async fn hold_page<'a>(
         let given_up = arrivals.end_at(given_up_before);
         let young = arrivals.end_at(limit_of_age(&env.time, age));
         let waiting = readers.of(id);
-        let awaited = ends.before(id, waiting.and_then(|it| it.any)).max(given_up);
+        let uncommitted = waiting.and_then(|it| it.uncommitted_for);
+        let uncommitted = uncommitted.map(|it| arrivals.end_at(limit_of_age(&env.time, age + it)));
+        let first = waiting.and_then(|it| it.any).into_iter().chain(uncommitted).min();
+        let awaited = ends.before(id, first).max(given_up);
         deletion_notes(&**log).set_built_in_holds(BuiltInHolds { young, awaited });
 
         // A compacted log may have no tombstone for its reader, and keeps little for it. So only the end of that waiting is reported.

@@ -20,7 +20,7 @@ use crate::{
 
 /// The most searches for the oldest unread record in one review, and the time for each. The next review does the others.
 const READS_MAX: usize = 2000;
-const READ_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// A group that has committed within this time needs no such search, because it will probably move on.
 const IDLE_MS_MIN: i64 = 10_000;
 /// A member that has left before it was stuck may be in a loop of crashes. The broker waits for it for this many times `alert.group.stuck.ms`.

@@ -5,6 +5,7 @@
 //! | a queue | its first unfinished job | with `retention.wait.for.queues` | yes |
 //! | the dead letters of a queue | the first open one | no | yes |
 //! | a group that has read the topic within a week | its commit | if `retention.wait.for.groups` names it | if it had a member in the last 25 hours |
+//! | the same without a commit there, after its members have left | the first that had not expired when the group began | the same | no |
 //! | a mirror | the commit of its group | the same | no |
 //! | the sessions of MQTT | the first unacknowledged message | no | no |
 //!
@@ -60,6 +61,8 @@ pub(super) struct Waiting {
     pub(super) live: Option<(Offset, Reader)>,
     /// Among those whose position is known. The others wait for all records, although they may need none.
     pub(super) known: Option<(Offset, Reader)>,
+    /// The age of the oldest group that has left without a commit. It waits for the records that had not expired when it began.
+    pub(super) uncommitted_for: Option<Duration>,
 }
 
 /// When a group has last read a topic.
@@ -104,6 +107,11 @@ impl Readers {
                 *first = Some((offset, reader.clone()));
             }
         }
+    }
+
+    fn add_uncommitted(&mut self, log: LogId, group_age: Duration) {
+        let oldest = &mut self.0.entry(log).or_default().uncommitted_for;
+        *oldest = Some(group_age).max(*oldest);
     }
 
     fn add_named(&mut self, log: LogId, position: Option<Offset>) {
@@ -168,13 +176,14 @@ impl Reviewer<'_> {
             if group.id.starts_with(MIRROR_SOURCE_GROUP) { limits.idle + limits.max } else { limits.idle };
         let reader = Reader::Group(group.id.clone());
         // A consumer that fails on its first record leaves only its interest in the topic.
-        if !group.has_members && self.is_within(member_at, idle_max) {
+        if self.is_within(member_at, idle_max) && !(group.has_members && commits) {
             let interests = stored_interests(self.broker.storage().groups(), &group.id).await?;
-            let uncommitted =
-                interests.names().filter_map(|it| topics.named(it)).filter(|it| !read.contains_key(&it.id));
-            uncommitted
-                .flat_map(|it| &it.partitions)
-                .for_each(|log| readers.add(log.id(), None, &reader, false));
+            let age = interests.lifetime_ms(env.clock.wall().0);
+            let age = age.map_or(limits.max, |it| Duration::from_millis(it.max(0) as u64));
+            let left = interests.left_after(limit_of_age(self.broker.time(), idle_max).0);
+            let names = interests.names().filter(|_| !group.has_members).chain(left);
+            let uncommitted = names.filter_map(|it| topics.named(it)).filter(|it| !read.contains_key(&it.id));
+            uncommitted.flat_map(|it| &it.partitions).for_each(|log| readers.add_uncommitted(log.id(), age));
         }
         let now = env.clock.monotonic();
         for LastRead { topic, member_at, committed_at } in read.into_values() {
