@@ -30,18 +30,24 @@ warning: typed: schema validation is not copied[..]",
         );
     }
     check(&to, "tail -1 out", "The target has everything that the source still has, but see [..]");
-    let switch = format!("ottla mirror switch --quiet-for 1ms {sides} >out 2>&1; echo $? $(grep ^ottla out)");
-    check(&to, &switch, "6 ottla: the target's registry lacks 1 of the source's schemas[..]");
+    let switch = |flags: &str| {
+        format!("ottla mirror switch --quiet-for 1ms {flags} {sides} >out 2>&1; echo $? $(grep ^ottla out)")
+    };
+    check(&to, &switch(""), "6 ottla: the target's registry lacks 1 of the source's schemas[..]");
     check(&to, "ottla group list | grep -c '^q .*share'", "1");
     check(&to, READ, RECORDS);
     check(
         &to,
         &format!(
-            "ottla schema import {}/registry >out 2>&1; {switch}; show typed
+            "ottla schema import {}/registry >out 2>&1; {}; {}; show typed
             echo b:next | ottla produce table -q -K :; eventually 'show table | grep ^2=new.3=next'",
-            from.url
+            from.url,
+            switch(""),
+            switch("--exclude later")
         ),
-        "0\n0={\"n\":7}",
+        "6 ottla: scheduled records of later wait in the source[..]
+6 ottla: the source has MQTT sessions or retained messages[..]
+0={\"n\":7}",
     );
 }
 

@@ -23,6 +23,7 @@ mod references;
 mod show;
 pub(crate) mod temporary;
 mod topics;
+mod unused_keystore;
 mod values;
 mod warnings;
 
@@ -52,6 +53,8 @@ pub use memory::MemoryLimit;
 pub use mqtt::MqttConfig;
 pub use show::show;
 pub use topics::DeclaredTopic;
+#[doc(hidden)]
+pub use unused_keystore::check_keystore;
 pub use values::apply;
 #[doc(hidden)]
 pub use {listeners::Protocol, ottla_network::ConfiguredUser};

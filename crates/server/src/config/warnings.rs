@@ -11,7 +11,7 @@ use ottla_engine::{
 };
 use ottla_text::urls::without_secrets;
 
-use super::{Config, Place, http::REGISTRY_SECURITY, listeners::Protocol, values};
+use super::{Config, Place, http::REGISTRY_SECURITY, listeners::Protocol, unused_keystore, values};
 
 /// The size of the header of a record batch.
 const BATCH_HEADER_BYTES: i64 = 61;
@@ -43,7 +43,7 @@ impl Config {
         let all =
             all.filter(|(_, _, place)| self.references.iter().all(|it| it.place != **place)).flat_map(placed);
         all.chain(self.provider_warnings())
-            .chain(self.unused_tls())
+            .chain(unused_keystore::warning(self))
             .chain(self.unused_registry_security())
             .chain(contradiction(&self.settings))
             .collect()
@@ -54,18 +54,6 @@ impl Config {
             self.places.get(REGISTRY_SECURITY).filter(|_| self.settings.http.registry_listen == "off")?;
         Some(format!(
             "{place}: {REGISTRY_SECURITY} has no effect, because registry.listen is off. Set that to :8081"
-        ))
-    }
-
-    fn unused_tls(&self) -> Option<String> {
-        if self.listeners.iter().chain(&self.mqtt.listeners).any(|it| it.protocol.tls) {
-            return None;
-        }
-        let has_value = |name: &&str| self.settings.given(name).is_some_and(|it| !it.to_string().is_empty());
-        let name = ["ssl.keystore.location", "ssl.keystore.key"].into_iter().find(has_value)?;
-        Some(format!(
-            "{}: {name} has no effect, because no listener has TLS. Set listen to SSL://HOST:PORT or SASL_SSL://HOST:PORT",
-            self.places.get(name)?
         ))
     }
 }

@@ -47,7 +47,10 @@ scenario("names that would have no effect are refused or questioned", async (use
   await user.sees("No user with a password has the name samm.");
   await user.fills({ User: "admin" });
   await user.clicks("Add");
-  await user.sees("User:admin DENY Matches no request: no Deny applies to a super user");
+  await user.sees("would match no request: no Deny applies to a super user");
+  await user.fills({ Effect: "ALLOW", Name: "locks/#" });
+  await user.clicks("Add");
+  await user.sees("User:admin ALLOW Matches no request: such a name has no wildcards");
   await user.sees("User:samm", false);
   user.expectedErrors(/400/);
 });

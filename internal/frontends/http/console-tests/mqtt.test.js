@@ -66,7 +66,7 @@ scenario("a reader of retained values pages, filters and opens them, but sees no
   user.expectedErrors(/400|403/);
 });
 
-scenario("a Deny for a name with levels protects that MQTT topic, also without mqtt:", async (user) => {
+scenario("a Deny protects the MQTT topics with its name, also without mqtt:", async (user) => {
   await broker.user("lamp", "WRITE TOPIC mqtt");
   await user.signsIn("admin", "security/permissions?user=lamp");
   for (const [Match, Name] of Object.entries({ LITERAL: "lamp/7/state", PREFIXED: "lamp/8/" })) {

@@ -99,17 +99,12 @@ pub async fn run(command: Command, context: &Context) -> Result {
         Command::Add(flags) => {
             let acls = flags.new_acls()?;
             let admin = &context.admin().await?;
+            let exempt = exempt_from(&acls, admin).await;
+            acls.iter().try_for_each(|acl| check_applies(acl, &exempt))?;
             let created = admin.create_acls(acls).await?.into_iter();
             let created = created.filter_map(|(acl, it)| context.check(it).map(|()| acl)).collect();
             context.print(&table(&created))?;
             warn_of_flaws(&created);
-            if flags.deny {
-                // The user may be allowed to change permissions, but not to read settings.
-                let exempt = super_users(admin).await.unwrap_or_default();
-                for principal in flags.principals().iter().filter(|it| exempt.contains(it)) {
-                    note(&format!("Warning: {principal}: {}.", Flaw::SuperUser));
-                }
-            }
             Ok(())
         }
         Command::List(flags) => {
@@ -138,7 +133,24 @@ pub(crate) fn check_new(acl: &Acl) -> Result {
 }
 
 fn check_flaw(acl: &Acl, is_new_deny: bool) -> Result {
-    match flaw(acl).filter(|it| it.is_refused(is_new_deny)) {
+    refuse_for(acl, flaw(acl).filter(|it| it.is_refused(is_new_deny)))
+}
+
+/// The super users, if there is a Deny among these permissions.
+pub(crate) async fn exempt_from<'a>(acls: impl IntoIterator<Item = &'a Acl>, admin: &Admin) -> Vec<String> {
+    let has_deny = acls.into_iter().any(|it| it.permission == AclPermission::Deny);
+    // The user may be allowed to change permissions, but not to read settings.
+    if has_deny { super_users(admin).await.unwrap_or_default() } else { Vec::new() }
+}
+
+/// Fails if a new permission is a Deny for one of the super users in `exempt`.
+pub(crate) fn check_applies(acl: &Acl, exempt: &[String]) -> Result {
+    let is_exempt = acl.permission == AclPermission::Deny && exempt.contains(&acl.principal);
+    refuse_for(acl, is_exempt.then_some(Flaw::SuperUser))
+}
+
+fn refuse_for(acl: &Acl, flaw: Option<Flaw>) -> Result {
+    match flaw {
         Some(flaw) => Err(Failure::usage(format!("{} would match no request: {flaw}", describe(acl)))),
         None => Ok(()),
     }

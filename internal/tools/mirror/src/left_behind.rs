@@ -1,15 +1,23 @@
-//! Names the features of the source that a mirror does not copy.
+//! Names the features of the source that a mirror does not copy, and refuses a switch that would leave their data behind.
 
 use std::collections::BTreeSet;
 
 use ottla_cli_shared::{
-    failure::{Exit, Failure},
+    failure::{Exit, Failure, Result},
     lookup::{ORDER_VIEW, SCHEDULE_TARGET},
+    operator,
     registry::{BrokerRegistry, Refusal, Version},
 };
 use ottla_client::{Kafka, admin::ConfigDescription};
+use ottla_operator::{
+    MQTT_STATE_TOPIC, OperatorCall, Page, Paging, ScheduleCall, ScheduledPage, SessionQuery,
+};
+use serde::de::{DeserializeOwned, IgnoredAny};
 
-use crate::mirror::Mirror;
+use crate::{
+    mirror::{Mirror, in_source},
+    topic::Topics,
+};
 
 /// With these, the target would refuse all producers until its registry has their schemas.
 const VALIDATION: [&str; 2] = ["confluent.key.schema.validation", "confluent.value.schema.validation"];
@@ -38,8 +46,59 @@ pub fn warn_of_topic(mirror: &Mirror, topic: &str, settings: &ConfigDescription)
 
 /// Warns if this is the topic in which Ottla keeps the state of MQTT.
 pub fn warn_of_mqtt(mirror: &Mirror, topic: &str) {
-    if topic == "__mqtt_state" {
+    if topic == MQTT_STATE_TOPIC {
         mirror.notes.warn("MQTT's sessions and retained messages are not copied; devices must subscribe again in the target".into());
+    }
+}
+
+/// The refusal to switch while scheduled records of these topics wait in the source.
+pub async fn scheduled_records(mirror: &Mirror, topics: &Topics) -> Result<Option<Failure>> {
+    for topic in topics.values().filter(|it| it.settings.has_schedule && !mirror.consent.accept_loss) {
+        let name = &topic.source.name;
+        let call = ScheduleCall { topic: name.to_string(), limit: Some(1), ..ScheduleCall::default() };
+        let is_empty = |page: ScheduledPage| page.waiting == 0 && page.incomplete.is_none();
+        if !has_nothing(mirror, &OperatorCall::Schedule(call), is_empty).await? {
+            let message = format!("scheduled records of {name} wait in the source, or it does not show them");
+            let hint = "Switch when the last one has arrived; `ottla queue waiting` lists them. To go on without them, add --accept-loss.";
+            return Ok(Some(Failure::new(Exit::NeedsAttention, message).hint(hint)));
+        }
+    }
+    Ok(None)
+}
+
+/// The refusal to switch while the source has sessions or retained messages of MQTT.
+pub async fn mqtt_state(mirror: &Mirror) -> Result<Option<Failure>> {
+    if mirror.consent.accept_loss {
+        return Ok(None);
+    }
+    let topics = mirror.source.admin().list_topics().await.map_err(in_source)?;
+    if !topics.iter().any(|it| &*it.name == MQTT_STATE_TOPIC) {
+        return Ok(None);
+    }
+    let first = || Paging { after: None, limit: 1 };
+    let is_empty = |page: Page<IgnoredAny>| page.items.is_empty() && page.next.is_none();
+    let sessions = OperatorCall::Sessions(SessionQuery::default(), first());
+    for call in [sessions, OperatorCall::Retained("#".into(), first())] {
+        if !has_nothing(mirror, &call, is_empty).await? {
+            let message = "the source has MQTT sessions or retained messages, or does not show them";
+            let hint = "The mirror cannot copy them. To go on without them, add --accept-loss.";
+            return Ok(Some(Failure::new(Exit::NeedsAttention, message).hint(hint)));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether the source confirms that a list is empty, or that it does not exist.
+async fn has_nothing<T: DeserializeOwned>(
+    mirror: &Mirror,
+    call: &OperatorCall,
+    is_empty: impl FnOnce(T) -> bool,
+) -> Result<bool> {
+    let admin = mirror.source.admin();
+    match operator::call_any::<T>(&admin, call).await {
+        Ok(answer) => Ok(answer.is_some_and(is_empty)),
+        Err(failure) if failure.exit == Exit::Unreachable => Err(in_source(failure)),
+        Err(failure) => Ok(failure.exit == Exit::NotFound),
     }
 }
 

@@ -12,7 +12,7 @@
 //! | `groups`, `share_groups`, `group_settings` | the offsets and settings of groups |
 //! | `permissions`, `acl_notes`, `wider_access` | ACLs and users |
 //! | `transactions` | transactional ids |
-//! | `left_behind` | warnings about the features that are not copied |
+//! | `left_behind` | warnings and refusals for the features that are not copied |
 //! | `undelete` | the copy of one topic for `ottla storage undelete` |
 //!
 //! The mirror stores nothing on its own machine, and deletes no record. In the source, it changes only the offsets of its own group.

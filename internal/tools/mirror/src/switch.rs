@@ -167,6 +167,8 @@ async fn try_all(
 ) -> Attempt {
     let start = Instant::now();
     let topics = selected(mirror).await?;
+    // This comes before the ends are read, so that a record that arrives in between counts in one of the two.
+    let scheduled = left_behind::scheduled_records(mirror, &topics).await?;
     let progresses = complete_progress_of(mirror, &topics).await?;
     if let Some(refusal) = loss(mirror, &progresses) {
         return Ok(Some(refusal));
@@ -194,7 +196,10 @@ async fn try_all(
     // The round after the rest needs some time too.
     let may_rest = rest > rest::PAUSE_MIN && start.saturating_duration_since(*since) < rest * 4 / 3;
     permissions::count_missing_acls(mirror, &topics, may_rest).await?;
-    if let Some(refusal) = left_behind::missing_schemas(mirror) {
+    if let Some(refusal) = left_behind::missing_schemas(mirror).or(scheduled) {
+        return Ok(Some(refusal));
+    }
+    if let Some(refusal) = left_behind::mqtt_state(mirror).await? {
         return Ok(Some(refusal));
     }
     finish(mirror, &topics, &progresses, groups.clone()).await?;

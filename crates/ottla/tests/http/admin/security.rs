@@ -37,7 +37,7 @@ fn users_are_added_changed_and_removed() {
 }
 
 #[test]
-fn a_deny_without_an_effect_is_refused_or_marked() {
+fn a_permission_without_an_effect_is_refused_or_marked() {
     let web = secured();
     let add = |principal: &str, permission: &str, name: &str| {
         let rule = json!({"principal": principal, "permission": permission, "operation": "READ",
@@ -49,12 +49,13 @@ fn a_deny_without_an_effect_is_refused_or_marked() {
         ("User:ann", "ALLOW", "orders, payroll"),
         ("User:ann", "DENY", "orders*"),
         ("user:ann", "DENY", "orders"),
+        ("User:admin", "DENY", "orders"),
     ] {
         assert_eq!(add(principal, permission, name).0, 400, "{principal} {permission} {name}");
     }
     assert_eq!(items(&web, "permissions"), json!([]));
-    assert!(add("User:admin", "DENY", "orders").1["warnings"][0].to_string().contains("super user"));
-    assert!(items(&web, "permissions")[0]["warning"].to_string().contains("super user"));
+    assert!(add("user:ann", "ALLOW", "orders").1["warnings"][0].to_string().contains("write User:ann"));
+    assert!(items(&web, "permissions")[0]["warning"].to_string().contains("write User:ann"));
 }
 
 #[test]

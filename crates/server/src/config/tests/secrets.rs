@@ -100,6 +100,23 @@ fn a_value_without_a_meaning_gives_a_warning_and_grants_nothing() {
 }
 
 #[test]
+fn an_unused_keystore_is_refused_if_a_public_listener_names_no_protocol() {
+    let keystore = ("OTTLA_SET_SSL_KEYSTORE_LOCATION", "a.pem");
+    for (variable, is_refused) in [
+        (("OTTLA_SET_LISTEN", "0.0.0.0:1"), true),
+        (("OTTLA_SET_LISTEN", "PLAINTEXT://0.0.0.0:1"), false),
+        (("OTTLA_SET_LISTEN", "127.0.0.1:1"), false),
+        (("OTTLA_IMAGE", "inside-ottla"), true),
+        (("OTTLA_IMAGE", "inside-ottla-kafka"), false),
+    ] {
+        let machine = Fake::with_variables(&[keystore, variable]);
+        let fault = check_keystore(&load(&Flags::default(), &machine).unwrap(), &machine).err();
+        let names_tls = fault.map(|it| it.to_string().contains("no listener has TLS"));
+        assert_eq!(names_tls, is_refused.then_some(true), "{variable:?}");
+    }
+}
+
+#[test]
 fn a_reference_to_a_config_provider_is_named_in_warnings_and_errors() {
     let args = flags(|args| args.config = Some("a.properties".into()));
     let read = |file: &str, variables: &[(&str, &str)]| {

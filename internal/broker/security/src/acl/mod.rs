@@ -226,14 +226,9 @@ impl Reason {
     }
 }
 
-/// The name of an MQTT topic without its prefix. A Deny covers the topic under that name too, if the Deny's own name [`has_levels`].
+/// The name of an MQTT topic without its prefix. A Deny covers the topic under that name too, but an Allow does not.
 fn plain_mqtt_name(kind: ResourceKind, name: &str) -> Option<&str> {
     name.strip_prefix(MQTT_PREFIX).filter(|_| kind == ResourceKind::Topic)
-}
-
-/// Whether a name has a `/`, which separates the levels of an MQTT topic. No Kafka topic has one in its name.
-fn has_levels(name: &str) -> bool {
-    name.contains('/')
 }
 
 /// A permission without its resource and its principal.
@@ -469,8 +464,7 @@ impl Acls {
         };
         let plain = plain_mqtt_name(kind, name).filter(|_| decision == Permission::Deny);
         let of_plain = plain.into_iter().flat_map(|plain| {
-            let all = self.list(&AclFilter { name: NameFilter::Matches(plain.into()), ..filter.clone() });
-            all.into_iter().filter(|acl| has_levels(&acl.name))
+            self.list(&AclFilter { name: NameFilter::Matches(plain.into()), ..filter.clone() })
         });
         self.list(&filter).into_iter().chain(of_plain).find(decides).map_or(otherwise, Reason::Acl)
     }
@@ -508,9 +502,7 @@ impl Acls {
         };
         for name in names.iter().map(AsRef::as_ref) {
             if let Some(plain) = plain_mqtt_name(kind, name)
-                && of_kind.of_name(plain).any(|(own_name, rules)| {
-                    has_levels(own_name) && requester.gets(Permission::Deny, operation, rules)
-                })
+                && of_kind.of_name(plain).any(|(_, rules)| requester.gets(Permission::Deny, operation, rules))
             {
                 return false;
             }

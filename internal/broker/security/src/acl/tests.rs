@@ -55,14 +55,15 @@ fn what_is_not_permitted_is_denied() {
 }
 
 #[test]
-fn a_name_with_levels_denies_an_mqtt_topic_without_the_prefix_but_grants_none() {
+fn a_name_without_the_prefix_denies_an_mqtt_topic_but_grants_none() {
     let rule = |pattern, name, permission| acl(pattern, name, "alice", Operation::Write, permission);
-    let state = "mqtt:lamp/7/state";
-    for (pattern, name, denies) in [
-        (Pattern::Literal, "lamp/7/state", true),
-        (Pattern::Prefixed, "lamp/", true),
-        (Pattern::Literal, "lamp/7", false),
-        (Pattern::Prefixed, "lamp", false),
+    for (pattern, name, state, denies) in [
+        (Pattern::Literal, "lamp/7/state", "mqtt:lamp/7/state", true),
+        (Pattern::Literal, "lamp", "mqtt:lamp", true),
+        (Pattern::Prefixed, "lamp/", "mqtt:lamp/7/state", true),
+        (Pattern::Prefixed, "lamp", "mqtt:lamp/7/state", true),
+        (Pattern::Literal, "lamp", "mqtt:lamp/7/state", false),
+        (Pattern::Prefixed, "lamps", "mqtt:lamp/7/state", false),
     ] {
         let deny = rule(pattern, name, Permission::Deny);
         let acls = with(&[rule(Pattern::Literal, "*", Permission::Allow), deny.clone()]);

@@ -35,7 +35,8 @@ pub(crate) async fn add(request: Request) -> Answer {
     let acls = parse(&request.body)?;
     for acl in &acls {
         acl.check().map_err(|part| Error::invalid(format!("{part} is invalid")))?;
-        if let Some(flaw) = acl.flaw().filter(|it| it.is_refused(acl.permission == Permission::Deny)) {
+        let flaw = acl.flaw().or_else(|| request.broker().security().acl_flaw(acl));
+        if let Some(flaw) = flaw.filter(|it| it.is_refused(acl.permission == Permission::Deny)) {
             return Err(Error::invalid(format!("{acl} would match no request: {flaw}")));
         }
     }

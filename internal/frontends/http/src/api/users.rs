@@ -68,6 +68,7 @@ pub(crate) async fn add(request: Request) -> Answer {
 
 pub(crate) async fn change(request: Request) -> Answer {
     let name = find(&request)?;
+    check_user_name(&name).map_err(Error::invalid)?;
     let UserBody { name: None, password, rotate } = parse_json(&request.body)? else {
         return Err(Error::invalid("the name of a user cannot change"));
     };

@@ -13,7 +13,9 @@ use ottla_kafka::{Api, ListenerSecurity, SaslMechanism};
 use ottla_protocol::{
     ApiKey, ErrorCode, Request, Str, Uuid,
     messages::{
-        alter_user_scram_credentials::{AlterUserScramCredentialsRequest, ScramCredentialUpsertion},
+        alter_user_scram_credentials::{
+            AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
+        },
         consumer_group_describe::ConsumerGroupDescribeRequest,
         consumer_group_heartbeat::ConsumerGroupHeartbeatRequest,
         create_acls::{AclCreation, CreateAclsRequest},
@@ -425,6 +427,29 @@ fn the_audit_log_has_denials_and_changes() {
     let all = log.lines(&["ottla_audit", &admin]);
     assert!(all.iter().any(|line| line.contains("the password of a user") && line.contains("bob")));
     assert!(!all.iter().any(|line| line.contains("some-s")));
+}
+
+#[test]
+fn a_reserved_name_is_refused_for_a_new_password_but_not_for_a_deletion() {
+    let mut sessions = UserSessions::new();
+    for name in ["ANONYMOUS", "*", ".", ".."] {
+        let upsertion = ScramCredentialUpsertion {
+            name: name.into(),
+            mechanism: 1,
+            iterations: 4096,
+            salt: b"salt".to_vec().into(),
+            salted_password: b"secret".to_vec().into(),
+            ..Default::default()
+        };
+        let request = AlterUserScramCredentialsRequest { upsertions: vec![upsertion], ..Default::default() };
+        assert_eq!(
+            sessions.admin.call(0, &request).results[0].error_code,
+            ErrorCode::UNACCEPTABLE_CREDENTIAL
+        );
+        let deletion = ScramCredentialDeletion { name: name.into(), mechanism: 1, ..Default::default() };
+        let request = AlterUserScramCredentialsRequest { deletions: vec![deletion], ..Default::default() };
+        assert_eq!(sessions.admin.call(0, &request).results[0].error_code, ErrorCode::RESOURCE_NOT_FOUND);
+    }
 }
 
 #[test]

@@ -349,8 +349,9 @@ impl Planner<'_> {
             }
         }
         let (mut new, mut steps) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let exempt = acl::exempt_from(missing.keys(), self.admin).await;
         for (acl, line) in missing {
-            if let Err(failure) = acl::check_new(&acl) {
+            if let Err(failure) = acl::check_new(&acl).and_then(|()| acl::check_applies(&acl, &exempt)) {
                 self.context.fail(self.sources.at(line, failure));
                 continue;
             }
