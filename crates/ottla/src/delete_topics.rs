@@ -1,6 +1,6 @@
 //! `ottla storage delete-topics`: deletes topics while no broker runs, all of them or none.
 //!
-//! It only marks them, and notes their groups. The next start removes the rest, as it does after a crash during a deletion.
+//! It only marks them, notes their groups, and cancels their scheduled records. The next start removes the rest, as it does after a crash during a deletion.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -9,11 +9,12 @@ use std::{
 };
 
 use ottla_engine::{
-    is_internal, note_offline_deletion,
+    cancel_scheduled_offline, is_internal, note_offline_deletion,
     settings::{DELETION_PROTECTION, TopicSettings},
 };
 use ottla_storage::{
-    Clock, ORDER_TOPIC, ORDER_VIEW, StateStoreError, SystemClock, TopicRow, TopicState, TopicStore,
+    Clock, ORDER_TOPIC, ORDER_VIEW, StateStoreError, SystemClock, SystemRandom, TopicRow, TopicState,
+    TopicStore,
 };
 use ottla_storage_tools::{IdleState, IdleStateError};
 use thiserror::Error;
@@ -35,7 +36,7 @@ pub enum DeletionError {
     Protected(String),
     #[error("topic '{0}' is the view of the ordered topic '{1}', and goes only with it")]
     View(String, String),
-    #[error("to delete these topics with all their records, add --yes")]
+    #[error("to delete these topics with all their records, including scheduled ones, add --yes")]
     Unconfirmed,
 }
 
@@ -52,6 +53,7 @@ async fn delete(data: &Path, names: &[String], is_confirmed: bool) -> Result<(),
     if is_confirmed {
         let now = SystemClock::new().wall();
         note_offline_deletion(stores, stores, &chosen, now).await?;
+        cancel_scheduled_offline(stores, &SystemRandom::open()?, &chosen).await?;
         for topic in chosen.iter().filter(|topic| !topic.settings.contains_key(ORDER_TOPIC)) {
             state.note_deletion(topic.id, now);
         }

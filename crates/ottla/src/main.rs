@@ -111,7 +111,8 @@ fn serve(args: ServeArgs) -> ExitCode {
     }
     service::ignore_hangup();
     let shows_config = args.show_config;
-    let config = match config::load(&args.into(), &Machine) {
+    let loaded = config::load(&args.into(), &Machine);
+    let config = match loaded.and_then(|it| config::check_keystore(&it, &Machine).map(|()| it)) {
         Ok(config) => config,
         Err(error) => {
             STDERR.say(&format!("ottla: {error}"));

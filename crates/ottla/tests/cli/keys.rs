@@ -74,6 +74,38 @@ An open transaction hides the records of t:1 from offset 1.\nold\nWrote 2 record
 }
 
 #[test]
+fn scheduled_records_go_where_the_target_has_their_keys() {
+    check(
+        r#"for count in 6 4; do
+            t=t$count; create $t -p 6; ottla topic create later$count -p $count --set schedule.target=$t >out
+            put $t old -X partitioner=consistent_random; put later$count new; ottla consume $t -n 40 >out
+            cmp <(places $t old) <(places $t new)
+            for p in $(seq 0 5); do echo customer-1:stray | ottla produce $t -q -K: -p $p; done
+            put later$count NULL; ottla consume $t -n 71 >out; echo "[$(alive $t)]"
+        done"#,
+        "[]\n[]",
+    );
+}
+
+#[test]
+fn a_copy_keeps_a_key_that_has_moved_and_was_written_again() {
+    check(
+        r#"create t -p 2; to() { printf '%s\n' "${@:2}" | ottla produce t -q -K: --null NULL -p $1; }
+        to 0 a:old b:old c:old a:NULL b:NULL; to 1 a:NULL b:NULL a:new c:new
+        for first in 0 1; do
+            create copy$first -p 3
+            for p in $first $((1 - first)); do ottla consume t -p $p --until end -o json; done |
+                ottla produce copy$first --json
+            alive copy$first
+        done
+        ottla topic create plain >out; ottla consume t --until end -o json | ottla produce plain --json"#,
+        "Wrote 9 records to copy0.\nnew new
+Skipped 3 lines whose key has its current value in another partition.\nWrote 6 records to copy1.\nnew new
+Wrote 9 records to plain.",
+    );
+}
+
+#[test]
 fn a_null_value_is_written_once_if_the_topic_is_not_compacted() {
     check("ottla topic create t -p 4 >out; put t old -p 0; put t NULL; places t NULL | wc -l", "20");
 }

@@ -73,5 +73,6 @@ use settings::names;
 pub(crate) use topics::WaitingRecords;
 pub use topics::{
     AddPartitionsError, AlterError, Catalog, CreateError, DeleteError, LossyRestore, Refused, RefusedFor,
-    RefusedRecords, Requester, TopicOutcome, TopicRequest, Trim, TrimFailure, without_record,
+    RefusedRecords, Requester, TopicOutcome, TopicRequest, Trim, TrimFailure,
+    waiting_records::cancel_scheduled_offline, without_record,
 };

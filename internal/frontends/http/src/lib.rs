@@ -11,7 +11,6 @@
 //! | `body`, `memory` | read a body, and take memory from the budget |
 //! | `services` | the state that all requests share, with the monitor and the `searches` |
 //! | `kept_batches` | the decompressed batches for the next page of a search |
-//! | `topic_keys` | where topics have their keys, for the requests that append records |
 //! | `api` | the handlers: topics, records, groups, settings, and the monitor's reports |
 //! | `cluster` | the parts of an answer that other brokers have |
 //! | `forward`, `peer_service` | pass a client's request to other brokers, and answer their calls |
@@ -54,7 +53,6 @@ mod service;
 mod services;
 mod sessions;
 mod socket;
-mod topic_keys;
 mod workers;
 
 pub use bootstrap::Bootstrap;

@@ -3,15 +3,12 @@
 use std::{rc::Rc, sync::Arc};
 
 use hyper::StatusCode;
-use ottla_engine::{Broker, BrokerHandle, groups::Groups, queues::workers::Workers};
+use ottla_engine::{Broker, BrokerHandle, groups::Groups, queues::workers::Workers, records::TopicKeys};
 use ottla_monitor::Monitor;
 use ottla_network::{ConnectionLimits, Passwords};
 use tokio::{sync::Semaphore, task::spawn_local};
 
-use crate::{
-    body::BodyMemory, peer::Peer, reply::Error, searches::Searches, sessions::Sessions,
-    topic_keys::TopicKeys, workers,
-};
+use crate::{body::BodyMemory, peer::Peer, reply::Error, searches::Searches, sessions::Sessions, workers};
 
 /// How many changes may run at a time.
 const CHANGES_MAX: usize = 128;
@@ -47,6 +44,8 @@ impl Services {
         monitor: Rc<Monitor>,
     ) -> Rc<Self> {
         let searches = Searches::new(&broker);
+        let topic_keys = TopicKeys::new(broker.env().clone(), broker.reader().clone());
+        spawn_local(topic_keys.forget_idle());
         let (handle, advances) = BrokerHandle::open(broker);
         spawn_local(advances.run());
         Rc::new(Self {
@@ -66,7 +65,7 @@ impl Services {
             changes: Arc::new(Semaphore::new(CHANGES_MAX)),
             registrations: Arc::new(Semaphore::new(CHANGES_MAX)),
             searches,
-            topic_keys: TopicKeys::open(),
+            topic_keys,
             monitor,
         })
     }

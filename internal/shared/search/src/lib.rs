@@ -1,4 +1,4 @@
-//! Finds, decodes, exports and counts records, and places keys. The console, the HTTP API and the command line share it. It reads no log itself.
+//! Finds, decodes, exports and counts records, and places keys. The console, the HTTP API, the command line and schedules share it. It reads no log itself.
 //!
 //! | module | contents |
 //! |---|---|

@@ -96,13 +96,13 @@ impl NewestKeys {
         self.keys().len()
     }
 
-    /// The hash that explains the most of the newest keys. Java's wins a tie, also if no hash explains any.
-    pub fn hash(&self) -> KeyHash {
+    /// The hash that explains the most of the newest keys. Java's wins a tie. `None` if no hash explains any.
+    pub fn hash(&self) -> Option<KeyHash> {
         // The partitions after the last one with records may have been added since.
         let earlier_count = self.logs.first().map_or(0, |it| it.0 + 1);
         let explained = |at| self.explained(at, self.partitions).max(self.explained(at, earlier_count));
         let best = KeyHash::ALL.into_iter().enumerate().min_by_key(|(at, _)| Reverse(explained(*at)));
-        best.map(|it| it.1).unwrap_or_default()
+        best.filter(|it| explained(it.0) > 0).map(|it| it.1)
     }
 
     fn keys(&self) -> &[SeenKey] {
@@ -152,7 +152,7 @@ mod tests {
                 }
             }
         }
-        sample.hash()
+        sample.hash().unwrap_or_default()
     }
 
     #[test]

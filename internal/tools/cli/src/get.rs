@@ -92,11 +92,11 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         if record.value().is_some() {
             return output.take(record).and_then(|()| output.flush());
         }
-        let candidate = format!("offset {} of partition {}", record.offset(), record.partition());
-        return Err(Failure::new(Exit::NotFound, format!("the key {text} was deleted at {candidate}")));
+        let place = format!("offset {} of partition {}", record.offset(), record.partition());
+        return Err(Failure::new(Exit::NotFound, format!("the key {text} was deleted at {place}")));
     }
-    let candidate = partition.map(|it| format!(" in partition {it}")).unwrap_or_default();
-    Err(Failure::new(Exit::NotFound, format!("no record{candidate} has the key {text}")))
+    let place = partition.map(|it| format!(" in partition {it}")).unwrap_or_default();
+    Err(Failure::new(Exit::NotFound, format!("no record{place} has the key {text}")))
 }
 
 /// Of the last records that these partitions have of a key, the newest value, or else the newest tombstone.

@@ -184,6 +184,26 @@ fn a_tombstone_reaches_each_partition_with_its_key_before_the_next_value() {
 }
 
 #[test]
+fn a_schedule_gets_the_partitions_that_its_target_has_for_the_keys() {
+    let web = Web::start(&[]);
+    create(&web, "t", 6, json!({"cleanup.policy": "compact"}));
+    create(&web, "later", 6, json!({"schedule.target": "t"}));
+    let keys = Vec::from_iter((0..20).map(|it| format!("customer-{it}")));
+    let partition = |key: &String| KeyHash::Crc32.of(key.as_bytes()) % 6;
+    send(&web, "t", in_partitions("a", 0..6));
+    send(
+        &web,
+        "t",
+        keys.iter().map(|it| json!({"key": it, "value": "old", "partition": partition(it)})).collect(),
+    );
+    let sent = send(&web, "later", keys.iter().map(|it| json!({"key": it, "value": "new"})).collect());
+    assert_eq!(column(&sent, "/partition"), Value::from_iter(keys.iter().map(partition)));
+    send(&web, "later", json!([{"key": "a", "value": null}]));
+    Shell::new(web.broker.addresses[0]).check("ottla consume t -n 52 >out", "");
+    assert_eq!(json!(holders(&web, "t", "a")), json!([]));
+}
+
+#[test]
 fn a_tombstone_shows_no_keys_to_a_user_who_may_only_write() {
     let mut web = secured();
     for (topic, policy) in [("t", "compact"), ("plain", "delete")] {

@@ -206,8 +206,15 @@ pub async fn begin_deleting_topics(
         if let Err(error) = this.follow().await {
             return (0..len).map(|_| Err(error.clone().into())).collect();
         }
+        // These steps come first, so that a crash cannot leave a deleted topic without them.
+        let doomed = this.catalog.deletable(&ids);
+        if !doomed.is_empty() {
+            losses::record_deletion(&this.env, &doomed).await;
+            this.waiting.cancel_scheduled_records(&doomed).await;
+        }
         let (outcomes, deleted) = this.catalog.delete_batch(&ids, &requester).await;
         if !deleted.is_empty() {
+            // Producers may have scheduled more records meanwhile.
             this.waiting.cancel_scheduled_records(&deleted).await;
         }
         deleted.iter().for_each(|topic| this.refused.forget_topic(&topic.name));

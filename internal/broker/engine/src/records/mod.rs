@@ -9,6 +9,7 @@
 //! | `convert` | the worker's job: old formats, the topic's codec, schemas and the size of each record |
 //! | `schemas` | validates records, and connects the schema registry |
 //! | `partitioner` | chooses the partition for a key |
+//! | `topic_keys` | remembers where topics have their keys |
 //! | `appender` | admits a batch to its transaction, and hands it to the storage |
 //! | `error` | the reasons for a refusal |
 //! | `reader`, `page` | [`RecordReader`], and its requests and results |
@@ -27,6 +28,7 @@ mod page;
 mod partitioner;
 mod reader;
 pub mod schemas;
+mod topic_keys;
 mod writer;
 
 pub use appender::{BatchAppender, Reach};
@@ -38,4 +40,5 @@ pub use page::{Page, PageRequest, Unreadable};
 pub use partitioner::partition_for;
 pub use reader::RecordReader;
 pub(crate) use reader::page_bytes;
+pub use topic_keys::{CountedIndex, TopicKeys};
 pub use writer::{PreparedBatch, RecordWriter};

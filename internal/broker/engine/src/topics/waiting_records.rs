@@ -5,7 +5,9 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use ottla_storage::{Destination, QueueChange, Route, ShareKey, StateStoreError};
+use ottla_storage::{
+    Destination, GroupStore, QueueChange, Random, Route, RouteSummary, ShareKey, StateStoreError, TopicRow,
+};
 use tokio::sync::{Notify, Semaphore};
 
 use crate::{
@@ -42,7 +44,9 @@ impl WaitingRecords {
         self.is_full.load(Ordering::Relaxed)
     }
 
-    /// Cancels the scheduled records that come from these topics, and those that have lost their schedule and now lose their target.
+    /// Cancels the scheduled records that come from these topics. Once the topics are gone, it also cancels the records that have
+    /// neither a schedule nor a target any more.
+    ///
     /// It only renames their routes, so it is quick, and new topics with the same names get none of them. After a failure they stay.
     pub(crate) async fn cancel_scheduled_records(&self, deleted: &[Arc<Topic>]) {
         if let Err(error) = self.cancel_routes(deleted).await {
@@ -63,34 +67,59 @@ impl WaitingRecords {
                 claim.await?;
             }
         }
-        let cancel = |route: Route| {
-            let source = detached(&route, &*self.env.random);
-            QueueChange::Rename(
-                route.to_row(),
-                Route { source, destination: Destination::Cancelled }.to_row(),
-            )
-        };
-        for _ in 0..PASSES_MAX {
-            let routes = store.routes().await?.into_iter().map(|it| it.route);
-            let changes = Vec::from_iter(routes.filter(|it| self.ends_with(it, deleted)).map(cancel));
-            if changes.is_empty() {
-                break;
-            }
-            store.change_queues(changes).await?;
-        }
-        Ok(())
+        cancel_where(store, &*self.env.random, |it| self.ends_with(it, deleted)).await
     }
 
     /// Whether the deletion of these topics cancels the records of a route.
     fn ends_with(&self, route: &Route, deleted: &[Arc<Topic>]) -> bool {
-        let Some(target) = route.topic().filter(|_| !route.has_dead_letters() && !is_outgoing(route)) else {
-            return false;
-        };
         let topics = self.catalog.topics();
-        let is_deleted =
-            |name: &str| deleted.iter().any(|it| *it.name == *name) && topics.named(name).is_none();
+        let find = |name: &str| deleted.iter().find(|it| *it.name == *name);
+        // In a cluster, a new topic may have the name already.
+        let loses_source = find(source_name(route))
+            .is_some_and(|old| topics.named(&old.name).is_none_or(|it| it.id == old.id));
+        let has_lost_target =
+            route.topic().is_some_and(|it| find(it).is_some() && topics.named(it).is_none());
         let has_schedule =
             topics.named(&route.source).is_some_and(|it| it.settings.schedule_target.is_some());
-        is_deleted(source_name(route)) || (is_deleted(target) && !has_schedule)
+        loses_source || (has_lost_target && !has_schedule)
     }
+}
+
+/// Cancels the scheduled records that come from these topics, while no broker runs. Call it before you mark the topics.
+///
+/// # Errors
+/// If the store fails.
+pub async fn cancel_scheduled_offline(
+    store: &dyn GroupStore,
+    random: &dyn Random,
+    doomed: &[&TopicRow],
+) -> Result<(), StateStoreError> {
+    cancel_where(store, random, |route| doomed.iter().any(|it| it.name == source_name(route))).await
+}
+
+/// Cancels the chosen routes of scheduled records, unless their delivery has begun.
+async fn cancel_where(
+    store: &dyn GroupStore,
+    random: &dyn Random,
+    is_chosen: impl Fn(&Route) -> bool,
+) -> Result<(), StateStoreError> {
+    for _ in 0..PASSES_MAX {
+        let mut changes = Vec::new();
+        for RouteSummary { route, .. } in store.routes().await? {
+            if route.topic().is_some()
+                && !route.has_dead_letters()
+                && !is_outgoing(&route)
+                && is_chosen(&route)
+            {
+                let cancelled =
+                    Route { source: detached(&route, random), destination: Destination::Cancelled };
+                changes.push(QueueChange::Rename(route.to_row(), cancelled.to_row()));
+            }
+        }
+        if changes.is_empty() {
+            break;
+        }
+        store.change_queues(changes).await?;
+    }
+    Ok(())
 }

@@ -253,8 +253,8 @@ pub static TOPIC: &[Setting] = &[
     ),
     Setting::new(SCHEDULE_KEEP_PARTITION, Kind::Boolean, None).dynamic().doc(
         "Whether a scheduled record [keeps the partition](queues.md#partitions) that its producer has chosen. \
-         By default, it does if the target has equally many partitions. Otherwise its key selects the \
-         partition, as in Java's producer.",
+         By default, it does if the target has equally many partitions. Otherwise it goes where the target has \
+         its key.",
     ),
     Setting::new(SCHEDULE_TARGET, Kind::String, None).dynamic().valid(Valid::TopicName).doc(
         "The broker passes each record on to this topic [at the time](../use/schedules.md) in its header \

@@ -379,7 +379,6 @@ fn the_sources_of_one_missing_target_keep_their_records_apart() {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     assert!(eventually(|| runtime.block_on(broker.broker().storage().groups().routes()).unwrap().is_empty()));
     assert_eq!(records(&mut client, "missing", 1), ["patient"]);
-    assert_eq!(bounds(&broker, "missing", 0).high_watermark.0, 1);
 }
 
 #[test]

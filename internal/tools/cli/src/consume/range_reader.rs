@@ -40,6 +40,14 @@ impl RangeReader {
         Self { kafka, topic, consumer: None, isolation, fetch_bytes: None, patience: context.timeout() }
     }
 
+    /// Reads this topic from now on.
+    pub fn turn_to(&mut self, topic: Arc<str>) {
+        if topic != self.topic {
+            self.topic = topic;
+            self.consumer = None;
+        }
+    }
+
     /// The offsets of the first `count` partitions. `None` for a partition whose leader does not answer.
     pub async fn logs(&self, count: usize) -> Result<Vec<Option<Range<i64>>>> {
         let partitions = Vec::from_iter((0..count as i32).map(|it| (self.topic.clone(), it)));

@@ -60,6 +60,20 @@ pub fn read(
     Ok((record, edited))
 }
 
+/// Where a line was consumed.
+#[derive(Deserialize)]
+pub struct Origin<'a> {
+    #[serde(borrow)]
+    pub topic: Option<&'a RawValue>,
+    pub partition: i32,
+    pub timestamp: i64,
+}
+
+/// `None` if the line lacks its partition or its timestamp.
+pub fn origin(line: &[u8]) -> Option<Origin<'_>> {
+    serde_json::from_slice(line).ok()
+}
+
 /// Only the hash can show that the JSON still stands for the bytes beside it.
 fn may_differ(json: Option<&RawValue>, hash: Option<String>) -> bool {
     json.is_some_and(|json| hash.is_none_or(|it| !JsonHash::of(json.get()).matches(&it)))

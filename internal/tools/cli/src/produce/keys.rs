@@ -1,18 +1,20 @@
 //! Sends each record with a key to the partition where the topic has that key. The rules are in `ottla-search`.
 //!
 //! The command reads nothing before a record needs it: the newest keys for the first key, and the whole topic for the first tombstone.
+//! If a schedule passes its partitions on, the keys of its target count.
 
 use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use ottla_client::{Admin, Kafka, Record, admin::ConfigResource, config::IsolationLevel, consumer};
+use ottla_client::{Admin, Kafka, Record, config::IsolationLevel, consumer};
 use ottla_search::{KeyHash, KeyIndex, NewestKeys, PendingCopies, Placement, SeenKey, StrayKey};
 
 use super::{
     Flags, record_bytes_max,
     sender::{self, Sender},
+    settings::Settings,
 };
 use crate::{
     consume::range_reader::{RangeReader, Unread},
@@ -26,12 +28,12 @@ use crate::{
 const FILTER_BYTES: usize = 32 << 20;
 /// How often the command looks for new partitions.
 const GROWTH_INTERVAL: Duration = Duration::from_secs(60);
-const CLEANUP_POLICY: &str = "cleanup.policy";
 
 /// Holds the hash that places the keys of the topic, and the index that finds their partitions for tombstones.
 pub struct Keys {
     admin: Admin,
     topic: Arc<str>,
+    /// Reads the topic, or the target of its schedule.
     reader: RangeReader,
     /// The placement has no partitions while the topic does not exist.
     placement: Placement,
@@ -39,9 +41,8 @@ pub struct Keys {
     has_hash: bool,
     counted_at: Instant,
     is_count_due: bool,
-    /// `None` until the first tombstone.
-    may_be_compacted: Option<bool>,
-    knows_policy: bool,
+    /// `None` if that is unknown. In other topics, a record without a value deletes nothing.
+    is_compacted: Option<bool>,
     index: Option<KeyIndex>,
     /// Whether the index was updated after the current input had arrived.
     is_current: bool,
@@ -72,8 +73,7 @@ impl Keys {
             has_hash: false,
             counted_at: Instant::now(),
             is_count_due: false,
-            may_be_compacted: None,
-            knows_policy: false,
+            is_compacted: None,
             index: None,
             is_current: false,
             pending: PendingCopies::default(),
@@ -107,7 +107,7 @@ impl Keys {
             Box::pin(sender.flush()).await?;
         }
         if record.partition.is_none() {
-            let needs_index = !has_value && !self.is_current && self.may_be_compacted != Some(false);
+            let needs_index = !has_value && !self.is_current && self.is_compacted != Some(false);
             if needs_index || self.is_count_due || (!self.has_hash && self.placement.partitions > 1) {
                 Box::pin(self.learn(needs_index, sender)).await?;
             }
@@ -143,13 +143,42 @@ impl Keys {
         if !self.has_hash {
             self.choose_hash(&sender.interrupt).await?;
         }
-        if needs_index && self.may_be_compacted().await {
+        if needs_index && self.is_compacted != Some(false) {
             self.update_index(sender).await?;
         }
         Ok(())
     }
 
     async fn choose_hash(&mut self, interrupt: &Interrupt) -> Result {
+        let target = self.read_settings().await;
+        let mut hash = None;
+        if let Some(target) = &target {
+            self.reader.turn_to(target.clone());
+            hash = self.sample(interrupt).await?.hash();
+        }
+        if hash.is_none() {
+            self.reader.turn_to(self.topic.clone());
+            hash = self.sample(interrupt).await?.hash();
+        }
+        self.reader.turn_to(target.unwrap_or_else(|| self.topic.clone()));
+        self.placement.hash = hash.unwrap_or_default();
+        self.has_hash = true;
+        Ok(())
+    }
+
+    /// Notes whether the records end in a compacted topic. Returns the target of a schedule, if they keep their partitions there.
+    async fn read_settings(&mut self) -> Option<Arc<str>> {
+        let own = Settings::of(&self.admin, &self.topic).await?;
+        self.is_compacted = own.is_compacted;
+        let name = own.schedule_target.filter(|_| own.keeps_partitions)?;
+        if lookup::topic(&self.admin, &name).await.ok()?.partitions.len() != self.placement.partitions {
+            return None;
+        }
+        self.is_compacted = Settings::of(&self.admin, &name).await?.is_compacted;
+        Some(name.into())
+    }
+
+    async fn sample(&mut self, interrupt: &Interrupt) -> Result<NewestKeys> {
         let mut sample = NewestKeys::new(&self.reader.logs(self.placement.partitions).await?);
         while let Some(reads) = sample.next_reads() {
             let mut add = |it: consumer::Record| {
@@ -175,24 +204,7 @@ impl Keys {
             }
             break;
         }
-        self.placement.hash = sample.hash();
-        self.has_hash = true;
-        Ok(())
-    }
-
-    /// In other topics, a record without a value deletes nothing. The user may lack the permission to find out.
-    async fn may_be_compacted(&mut self) -> bool {
-        if let Some(known) = self.may_be_compacted {
-            return known;
-        }
-        let described =
-            self.admin.describe_named_configs([ConfigResource::topic(&*self.topic)], &[CLEANUP_POLICY]).await;
-        let policy = match described.as_deref() {
-            Ok([(_, Ok(settings))]) => settings.get(CLEANUP_POLICY).and_then(|it| it.value.as_deref()),
-            _ => None,
-        };
-        self.knows_policy = policy.is_some();
-        *self.may_be_compacted.insert(policy.is_none_or(|it| it.contains("compact")))
+        Ok(sample)
     }
 
     async fn update_index(&mut self, sender: &mut Sender<'_>) -> Result {
@@ -214,7 +226,7 @@ impl Keys {
         };
         if failure.exit == Exit::Interrupted {
             return Err(sender::interrupted());
-        } else if failure.exit == Exit::Denied && !self.knows_policy {
+        } else if failure.exit == Exit::Denied && self.is_compacted.is_none() {
             // In a topic without compaction, the copies would be duplicates in every partition.
             let why = "cannot place a null value: you may neither read the topic nor see if it is compacted";
             return Err(Failure::new(Exit::Denied, why)

@@ -1,8 +1,8 @@
 //! Recognises input that is not the lines of text for which `produce` takes it, and delays that have no effect.
 
-use ottla_client::{Admin, Record, admin::ConfigResource};
+use ottla_client::{Admin, Record};
 
-use super::Flags;
+use super::{Flags, settings::Settings};
 use crate::{
     failure::{Failure, Result},
     lookup::SCHEDULE_TARGET,
@@ -54,10 +54,7 @@ pub fn delay_header(record: &Record) -> Option<&str> {
 
 /// Says nothing if the user may not read the topic's settings.
 pub async fn warn_unless_scheduled(admin: &Admin, topic: &str, header: &str) {
-    let described = admin.describe_named_configs([ConfigResource::topic(topic)], &[SCHEDULE_TARGET]).await;
-    if let Ok([(_, Ok(settings))]) = described.as_deref()
-        && settings.get(SCHEDULE_TARGET).and_then(|it| it.value.as_deref()).is_none_or(str::is_empty)
-    {
+    if Settings::of(admin, topic).await.is_some_and(|it| it.schedule_target.is_none()) {
         terminal::note(&format!(
             "ottla: warning: the header {header} delays nothing, because topic {topic} has no {SCHEDULE_TARGET}. Send the records to a topic with {SCHEDULE_TARGET}={topic}."
         ));

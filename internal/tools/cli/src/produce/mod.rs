@@ -1,5 +1,5 @@
 //! `ottla produce`: `input` splits the input, `parser` makes a record of each piece, and `sender` sends and counts.
-//! `keys` chooses the partitions of keys.
+//! `keys` chooses the partitions of keys, and `merge` keeps the live keys of a copy. Both need the topic's `settings`.
 //! `mistakes` refuses input that is not lines of text, and `encode` applies schemas.
 //! `spool` keeps lines on the disk, and `supervisor` runs the program that writes them.
 
@@ -9,9 +9,11 @@ pub mod fuzzing;
 mod input;
 mod json_record;
 mod keys;
+mod merge;
 mod mistakes;
 mod parser;
 mod sender;
+mod settings;
 mod spool;
 pub mod supervisor;
 
@@ -31,6 +33,7 @@ use ottla_client::{
 use self::{
     input::{Next, Splitter},
     keys::Keys,
+    merge::Merge,
     parser::Parser,
     sender::{Failures, Outcomes, Sender, Sink},
 };
@@ -162,6 +165,7 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
     let parser =
         Parser::new(&flags, partitions, flags.schemas.encoders(&flags.topic, &kafka.admin(), context)?);
     let keys = Keys::new(&kafka, &flags, partitions, context);
+    let merge = Merge::new(&kafka.admin(), &flags).await;
     terminal::take_over_progress();
     let failures = Arc::new(Failures::default());
     let has_deadline = context.has_own_timeout()
@@ -173,15 +177,22 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
         let transaction = producer.begin().await?;
         let sender = Sender::new(kafka, Sink::Transaction(&transaction), failures)?;
         let interrupt = sender.interrupt.clone();
-        let sent = send_all(sender, keys, &flags, &parser, context).await;
+        let sent = send_all(sender, keys, merge, &flags, &parser, context).await;
         if interrupt.has_arrived() && context.exit() == Exit::Success {
             context.fail(Failure::new(Exit::Interrupted, "interrupted before the commit"));
         }
         end(transaction, sent.written + sent.not_written + sent.maybe_written, context).await
     } else {
         let producer = builder.build()?;
-        send_all(Sender::new(kafka, Sink::Producer(&producer), failures)?, keys, &flags, &parser, context)
-            .await
+        send_all(
+            Sender::new(kafka, Sink::Producer(&producer), failures)?,
+            keys,
+            merge,
+            &flags,
+            &parser,
+            context,
+        )
+        .await
     };
     if acks(&flags, context) == "0" {
         outcomes.maybe_written += std::mem::take(&mut outcomes.written);
@@ -196,19 +207,23 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
 async fn send_all(
     mut sender: Sender<'_>,
     mut keys: Option<Keys>,
+    mut merge: Option<Merge>,
     flags: &Flags,
     parser: &Parser<'_>,
     context: &Context,
 ) -> Outcomes {
     for path in flags.paths().chain(flags.files.is_empty().then(|| input::STANDARD.into())) {
-        if context
-            .check(send_file(&path, flags, parser, record_bytes_max(context), &mut keys, &mut sender).await)
-            .is_none()
-        {
+        let sent =
+            send_file(&path, flags, parser, record_bytes_max(context), &mut keys, &mut merge, &mut sender)
+                .await;
+        if context.check(sent).is_none() {
             break;
         }
     }
     let mut outcomes = sender.finish().await;
+    if let Some(merge) = merge.filter(|_| !flags.quiet) {
+        merge.note_skipped();
+    }
     if let Some(error) = outcomes.first_error.take() {
         context.fail(match error.kind() {
             ottla_client::ErrorKind::Closed => Failure::new(
@@ -246,6 +261,7 @@ async fn send_file(
     parser: &Parser<'_>,
     record_bytes_max: usize,
     keys: &mut Option<Keys>,
+    merge: &mut Option<Merge>,
     sender: &mut Sender<'_>,
 ) -> Result {
     let file = input::open(path).map_err(|error| unreadable(path, error))?;
@@ -283,7 +299,12 @@ async fn send_file(
         match next.map_err(|it| at(line, it))? {
             Next::Piece(piece) => {
                 check(line, &piece).map_err(|it| at(line, it))?;
-                if let Some(mut record) = parser.record(piece).map_err(|it| at(line, it))? {
+                let merged = merge.as_mut().map(|it| (it, piece.clone()));
+                if let Some(mut record) = parser.record(piece).map_err(|it| at(line, it))?
+                    && merged
+                        .map_or(Ok(true), |(merge, text)| merge.admits(&text, &record))
+                        .map_err(|it| at(line, it))?
+                {
                     let sent = match keys.as_mut() {
                         Some(keys) if !keys.try_place(&mut record) => keys.send(record, sender).await,
                         _ => sender.send(record).await,

@@ -1,12 +1,13 @@
 use std::{sync::Arc, time::Duration};
 
-use ottla_storage::{SeededRandom, StateStoreError};
+use ottla_records::TimestampMs;
+use ottla_storage::{Destination, PendingRecord, QueueChange, Route, SeededRandom, StateStoreError};
 use ottla_storage_memory::MemoryStorage;
 use tokio::time::timeout;
 
 use super::{broker, request, restart};
 use crate::{
-    Broker, CreateError, DeleteError, PARTITIONS_MAX, TopicRequest,
+    Broker, CreateError, DeleteError, PARTITIONS_MAX, TopicRequest, cancel_scheduled_offline,
     metadata::topics::fresh_id,
     settings::{DELETION_PROTECTION, SettingChanges},
 };
@@ -42,6 +43,30 @@ async fn a_deletion_completes_if_its_caller_is_dropped() {
     assert!(first.storage().topics().load().await.unwrap().is_empty(), "its logs were deleted too");
     let next = restart(&first, &[]).await;
     assert_eq!(names(&next), []);
+}
+
+#[tokio::test]
+async fn scheduled_records_are_cancelled_before_their_topic_is_gone() {
+    let broker = broker(&[]).await;
+    let store = broker.storage().groups();
+    for name in ["kept", "offline", "online"] {
+        broker.controller().create(request(name, 1)).await.unwrap();
+        let route =
+            Route { source: name.into(), destination: Destination::Unpartitioned { topic: "now".into() } };
+        let record = PendingRecord { due: TimestampMs(0), batch: "x".into() };
+        store.change_queues(vec![QueueChange::Add(route.to_row(), vec![record])]).await.unwrap();
+    }
+    let rows = broker.storage().topics().load().await.unwrap();
+    let doomed = Vec::from_iter(rows.iter().filter(|it| it.name == "offline"));
+    cancel_scheduled_offline(store, &SeededRandom::new(7), &doomed).await.unwrap();
+
+    // The deletion stops just after it has marked the topic, as in a crash.
+    let id = broker.topics().named("online").unwrap().id;
+    let _held = MemoryStorage::of(broker.storage()).topics().hold_answers().await;
+    assert!(timeout(Duration::from_millis(20), broker.controller().delete(id)).await.is_err());
+    let routes = store.routes().await.unwrap();
+    let waiting = routes.iter().filter(|it| it.route.topic().is_some());
+    assert_eq!(Vec::from_iter(waiting.map(|it| &*it.route.source)), ["kept"]);
 }
 
 #[tokio::test]

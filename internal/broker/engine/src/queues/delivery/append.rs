@@ -18,7 +18,7 @@ use super::{
 use crate::{
     Topic, TopicRequest,
     metadata::route_sources::{JobTopic, Outgoing, is_outgoing, is_retry},
-    records::BatchAppender,
+    records::{BatchAppender, TopicKeys},
     services::periodic,
     settings::DEAD_LETTERS_ENABLE,
 };
@@ -64,7 +64,7 @@ impl Delivery {
     }
 
     /// Never returns.
-    pub(super) async fn append_pending(&self, appender: &BatchAppender) {
+    pub(super) async fn append_pending(&self, appender: &BatchAppender, keys: &TopicKeys) {
         let mut topics = self.catalog.topic_changes();
         let mut agenda = Agenda::new();
         loop {
@@ -76,7 +76,7 @@ impl Delivery {
                 agenda.expire();
             }
             topics.mark_unchanged();
-            let wait = self.serve_routes(appender, &mut agenda).await.unwrap_or_else(|error| {
+            let wait = self.serve_routes(appender, &mut agenda, keys).await.unwrap_or_else(|error| {
                 agenda.expire();
                 if self.env.ownership.is_in_touch() {
                     self.env.failures.failed(FORWARDING, &error);
@@ -159,6 +159,7 @@ impl Delivery {
         &self,
         appender: &BatchAppender,
         agenda: &mut Agenda,
+        keys: &TopicKeys,
     ) -> Result<Option<Duration>, StateStoreError> {
         let (routes, is_survey) = match self.due_routes(agenda).await? {
             Some(routes) => (routes, false),
@@ -226,7 +227,7 @@ impl Delivery {
         outdated.sort_by_key(|it| it.0.records);
         for route in outdated.iter().map(|it| &it.0.route).filter(|it| is_own(it)) {
             let Ok(_turn) = self.appending.acquire().await else { return Ok(None) };
-            match self.move_some(route).await {
+            match self.move_some(route, keys).await {
                 Ok(()) => {
                     agenda.expire();
                     break;

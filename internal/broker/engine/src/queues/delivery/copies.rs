@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use ottla_records::{BatchBuilder, NewHeader, NewRecord, Offset, Record, TimestampMs};
-use ottla_storage::PENDING_RECORDS_MAX;
+use ottla_records::{BatchBuilder, NewHeader, NewRecord, Offset, Record, RecordBatch, TimestampMs};
+use ottla_storage::{PENDING_RECORDS_MAX, PendingRecord};
 
 use crate::{records::PageRequest, topics::read::Isolation};
 
@@ -27,6 +27,13 @@ pub(super) fn renewed<T>(
     let owned = Vec::from_iter(record.headers.clone().map(|it| (String::from_utf8_lossy(it.key), it.value)));
     let headers = Vec::from_iter(owned.iter().map(|(key, value)| NewHeader { key, value: *value }));
     with(&NewRecord { timestamp, key: record.key, value: record.value, headers: &headers })
+}
+
+/// Calls `with` with the record in a pending batch. `None` if the batch is damaged.
+pub(super) fn open<T>(pending: &PendingRecord, with: impl FnOnce(&Record<'_>) -> T) -> Option<T> {
+    let batch = RecordBatch::parse(pending.batch.clone()).ok()?;
+    let record = batch.records().ok()?.next()?.ok()?;
+    Some(with(&record))
 }
 
 /// An uncompressed batch with this record alone.

@@ -64,18 +64,23 @@ pub use self::{
     scheduled::{ScheduleError, schedule_change},
 };
 pub use crate::metadata::internal_topics::RESEND_GROUP_PREFIX;
-use crate::{Watcher, records::BatchAppender};
+use crate::{
+    Watcher,
+    records::{BatchAppender, TopicKeys},
+};
 
 impl Delivery {
     /// Never returns.
     pub(crate) async fn run(&self, appender: &BatchAppender, watcher: &Watcher) {
         // Schedules must not add records if the limit was reached before the start. `append_pending` reports a failure.
         let _ = self.measure_routes().await;
+        let keys = TopicKeys::new(self.env.clone(), self.reader.clone());
         tokio::join!(
+            keys.forget_idle(),
             as_own_holder(self.write_dead_letters()),
             as_own_holder(self.resume_dead_records()),
-            as_own_holder(self.read_schedules(watcher)),
-            as_own_holder(self.append_pending(appender))
+            as_own_holder(self.read_schedules(watcher, &keys)),
+            as_own_holder(self.append_pending(appender, &keys))
         );
     }
 }

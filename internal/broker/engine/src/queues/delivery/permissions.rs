@@ -50,6 +50,12 @@ impl Delivery {
         Some(format!("{:?} has set up the route, and lacks the permission {lacking}", owner.principal))
     }
 
+    /// Whether the owner may learn where the target has its keys.
+    pub(super) fn may_read_target(&self, route: &Route) -> bool {
+        let owned = self.owner_of(route).zip(route.topic());
+        owned.is_none_or(|(owner, target)| self.allows(&owner, Operation::Read, target))
+    }
+
     /// Whether the settings let the broker create the missing target of a route.
     pub(super) fn creates_target(&self, route: &Route) -> bool {
         route.has_dead_letters() && self.env.settings().queues.creates_dead_letter_topics

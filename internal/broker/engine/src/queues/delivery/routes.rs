@@ -10,13 +10,14 @@ use std::{
 
 pub use ottla_health::queues::Obstacle;
 use ottla_health::queues::{Target, obstacle};
-use ottla_records::{RecordBatch, TimestampMs};
+use ottla_records::TimestampMs;
 use ottla_storage::{Destination, QueueChange, Route, RouteSummary, StateStoreError};
 
 use super::{context::Delivery, copies::STEP_BYTES};
 use crate::{
     Topic,
     metadata::route_sources::{JobTopic, Outgoing, is_retry},
+    records::TopicKeys,
 };
 
 /// The pending records of one kind that wait for a topic, in the whole cluster.
@@ -133,7 +134,7 @@ impl Delivery {
     }
 
     /// Moves the first records of an outdated route, or deletes them if they are cancelled.
-    pub(super) async fn move_some(&self, route: &Route) -> Result<(), Box<dyn Error>> {
+    pub(super) async fn move_some(&self, route: &Route, keys: &TopicKeys) -> Result<(), Box<dyn Error>> {
         let store = self.env.storage.groups();
         let records = store.pending_records(route, TimestampMs(i64::MAX), STEP_BYTES).await?;
         if records.is_empty() {
@@ -141,14 +142,15 @@ impl Delivery {
         }
         // The broker that has added them may know newer topics and settings.
         self.controller.catch_up().await?;
-        let mut changes = vec![QueueChange::Take(route.to_row(), records.iter().map(|it| it.0).collect())];
+        let (mut numbers, records): (Vec<_>, Vec<_>) = records.into_iter().unzip();
+        let mut changes = Vec::new();
         match (&route.destination, self.moves_to(route)) {
             (Destination::Cancelled, _) => {}
             (_, None) => return Ok(()),
             (&Destination::DeadLetters { partition, .. }, Some(topic)) => {
                 let route =
                     Route { destination: Destination::DeadLetters { topic, partition }, ..route.clone() };
-                changes.push(QueueChange::Add(route.to_row(), records.into_iter().map(|it| it.1).collect()));
+                changes.push(QueueChange::Add(route.to_row(), records));
             }
             (destination, Some(topic)) => {
                 let partition = match destination {
@@ -159,17 +161,15 @@ impl Delivery {
                     }
                     _ => None,
                 };
-                let partitioner = self.partitioner(&route.source, partition, &topic);
-                let mut turn = records[0].0 as usize;
-                let mut chosen = Vec::new();
-                for (_, pending) in records {
-                    let batch = RecordBatch::parse(pending.batch.clone())?;
-                    let key = batch.records()?.next().transpose()?.and_then(|it| it.key);
-                    chosen.push((partitioner.choose(key), pending));
-                }
-                changes.extend(partitioner.add(&route.source, &topic, chosen, &mut turn));
+                let partitioner =
+                    Box::pin(self.partitioner(keys, &route.source, partition, &topic, &records)).await;
+                let mut turn = numbers[0] as usize;
+                let (additions, added) = partitioner.add(&route.source, &topic, records, &mut turn);
+                numbers.truncate(added);
+                changes.extend(additions);
             }
         }
+        changes.insert(0, QueueChange::Take(route.to_row(), numbers));
         Ok(store.change_queues(changes).await?)
     }
 }

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, time::Duration};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use ottla_operator::{Cancelled, ScheduleCall, ScheduledPage, ScheduledRecord};
-use ottla_records::{Record, RecordBatch, TimestampMs};
+use ottla_records::TimestampMs;
 use ottla_storage::{Destination, PendingRecord, QueueChange, Route, RouteSummary, StateStoreError};
 use serde_json::{Value, json};
 use thiserror::Error;
@@ -18,7 +18,7 @@ use tokio::{
 
 use super::{
     context::Delivery,
-    copies::STEP_BYTES,
+    copies::{STEP_BYTES, open},
     scan::{Cursor, Scan},
     uncopied::Incomplete,
 };
@@ -264,13 +264,6 @@ async fn turn(turns: &Semaphore) -> Result<SemaphorePermit<'_>, ScheduleError> {
 
 fn has_key(pending: &PendingRecord, key: &[u8]) -> bool {
     open(pending, |it| it.key == Some(key)) == Some(true)
-}
-
-/// `None` if the batch is damaged.
-fn open<T>(pending: &PendingRecord, with: impl FnOnce(&Record<'_>) -> T) -> Option<T> {
-    let batch = RecordBatch::parse(pending.batch.clone()).ok()?;
-    let record = batch.records().ok()?.next()?.ok()?;
-    Some(with(&record))
 }
 
 fn cursor_text((due, number): Cursor) -> String {

@@ -21,7 +21,7 @@ use crate::{
     Topic, Watcher,
     metadata::ownership::ShardWatch,
     queues::{QueueError, start_at},
-    records::schemas::due_time,
+    records::{TopicKeys, schemas::due_time},
     topics::read::Isolation,
 };
 
@@ -61,7 +61,7 @@ impl Source {
 
 impl Delivery {
     /// Never returns.
-    pub(super) async fn read_schedules(&self, watcher: &Watcher) {
+    pub(super) async fn read_schedules(&self, watcher: &Watcher, keys: &TopicKeys) {
         let mut topics = self.catalog.topic_changes();
         let mut shards = ShardWatch::new(&self.env.ownership);
         let mut positions = BTreeMap::new();
@@ -88,7 +88,7 @@ impl Delivery {
                         continue;
                     }
                     let (key, source) = &sources[at];
-                    let stepped = self.step(source, positions.remove(key)).await;
+                    let stepped = self.step(source, positions.remove(key), keys).await;
                     let report = |error: &QueueError| {
                         self.env.failures.failed_in(&source.log().name(), READING, error)
                     };
@@ -138,7 +138,12 @@ impl Delivery {
     }
 
     /// Stores copies of the next records. Returns the new position, or `None` if the schedule must pause.
-    async fn step(&self, source: &Source, known: Option<Position>) -> Result<Option<Position>, QueueError> {
+    async fn step(
+        &self,
+        source: &Source,
+        known: Option<Position>,
+        keys: &TopicKeys,
+    ) -> Result<Option<Position>, QueueError> {
         let store = self.env.storage.groups();
         let log = source.log();
         let was_known = known.is_some();
@@ -159,7 +164,8 @@ impl Delivery {
             if row.start >= bounds.last_stable {
                 return Ok(Some(Position { row, turn }));
             }
-            let Some(copied) = self.copy(source, row.start, bounds.last_stable, &mut turn).await? else {
+            let Some(copied) = self.copy(source, row.start, bounds.last_stable, &mut turn, keys).await?
+            else {
                 return Ok(None);
             };
             (row.start, changes) = copied;
@@ -184,6 +190,7 @@ impl Delivery {
         start: Offset,
         end: Offset,
         turn: &mut usize,
+        keys: &TopicKeys,
     ) -> Result<Option<(Offset, Vec<QueueChange>)>, ReadError> {
         if self.waiting.is_full() {
             return Ok(None);
@@ -191,7 +198,6 @@ impl Delivery {
         let env = self.env.clone();
         let name = source.log().name();
         let partition = source.partition;
-        let partitioner = self.partitioner(&source.topic.name, Some(partition), &source.target);
         let now = env.clock.wall();
         let copy = move |record: &Record<'_>| {
             let due = due_time(record, now).inspect_err(|error| {
@@ -201,15 +207,16 @@ impl Delivery {
             });
             let due = due.unwrap_or(now);
             let pending = PendingRecord { due, batch: copies::renewed(record, due, copies::batch_of) };
-            Some((partitioner.choose(record.key), pending))
+            Some((record.offset, pending))
         };
         let request = copies::step(start.0..end.0, Isolation::Committed);
         let page = self.reader.read(source.log(), request, copy).await?;
         let Some(unreadable) = page.unreadable.filter(|_| page.next == start) else {
-            return Ok(Some((
-                page.next,
-                partitioner.add(&source.topic.name, &source.target, page.items, turn),
-            )));
+            let (offsets, records): (Vec<_>, Vec<_>) = page.items.into_iter().unzip();
+            let (name, target) = (&source.topic.name, &source.target);
+            let partitioner = Box::pin(self.partitioner(keys, name, Some(partition), target, &records)).await;
+            let (changes, added) = partitioner.add(name, target, records, turn);
+            return Ok(Some((offsets.get(added).copied().unwrap_or(page.next), changes)));
         };
         // Producers cannot write such records to a topic with a schedule, but the topic may have had them before.
         let next = unreadable.offsets.end;

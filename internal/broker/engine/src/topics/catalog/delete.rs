@@ -15,6 +15,16 @@ use crate::{
 const OFFSET_DELETIONS_AT_ONCE: usize = 16;
 
 impl Catalog {
+    /// Those of these topics that may be deleted, with their views.
+    pub(crate) fn deletable(&self, ids: &[TopicId]) -> Vec<Arc<Topic>> {
+        let known = self.topics();
+        let mut topics = Vec::new();
+        for topic in ids.iter().flat_map(|id| self.check_delete(*id)) {
+            topics.extend([&topic].into_iter().chain(known.view_of(&topic)).cloned());
+        }
+        topics
+    }
+
     /// Returns an outcome for each id, and the deleted topics with their views.
     pub(crate) async fn delete_batch(
         &self,
@@ -25,11 +35,6 @@ impl Catalog {
         let mut seen = HashSet::new();
         let with_view =
             |topic: &Arc<Topic>| Vec::from_iter([topic].into_iter().chain(known.view_of(topic)).cloned());
-        let doomed =
-            Vec::from_iter(ids.iter().flat_map(|id| self.check_delete(*id)).flat_map(|it| with_view(&it)));
-        if !doomed.is_empty() {
-            losses::record_deletion(&self.env, &doomed).await;
-        }
         let marking = join_all(ids.iter().map(|&id| {
             let checked = if seen.insert(id) { self.check_delete(id) } else { Err(DeleteError::Unknown) };
             async move {

@@ -7,7 +7,10 @@ use hyper::StatusCode;
 use ottla_budget::Reservation;
 use ottla_engine::{
     Broker, RefusedFor, Topic,
-    records::schemas::{RegistryUser, ValidationError, Validator},
+    records::{
+        CountedIndex,
+        schemas::{RegistryUser, ValidationError, Validator},
+    },
 };
 use ottla_records::{BatchBuilder, NewHeader, NewRecord, Offset, ProduceLimits, TimestampMs};
 use ottla_search::{KeyHash, KeyIndex, PendingCopies, Placement, StrayKey};
@@ -23,7 +26,7 @@ use super::{
     memory::{RequestMemory, too_large},
     report::Reporter,
 };
-use crate::{body::counted, reply::Error, topic_keys::CountedIndex};
+use crate::{body::counted, memory::short_of_memory, reply::Error};
 
 /// About how much memory a record takes in the lists of records, indexes and outcomes.
 const LISTS_BYTES: usize = 64;
@@ -49,12 +52,14 @@ pub(super) fn list(start: &str, outcomes: &[Outcome], json: fn(&Outcome) -> Stri
 /// The rules for building the batches of a request.
 pub(super) struct Rules {
     pub(super) topic: Arc<Topic>,
+    /// The topic whose keys a tombstone deletes. For a schedule whose records keep their partitions, it is the target.
+    pub(super) destination: Arc<Topic>,
     /// `None` until it is looked up, which only a record with a key needs.
     pub(super) hash: Option<KeyHash>,
     /// Without an index, a tombstone goes to all partitions.
     pub(super) index: Option<OwnedMutexGuard<CountedIndex>>,
     pub(super) may_read: bool,
-    /// Whether the request may still ask for the index. Its user must be allowed to read the topic, because the ends of the
+    /// Whether the request may still ask for the index. Its user must be allowed to read the destination, because the ends of its
     /// partitions show where the copies of a tombstone have gone.
     pub(super) may_search: bool,
     /// Records without a key go to the partitions in turn. This one had the last turn.
@@ -240,7 +245,7 @@ impl Rules {
 
     /// In a topic without compaction, a record without a value deletes nothing.
     fn copies_tombstones(&self) -> bool {
-        self.topic.settings.compaction.is_some() && self.topic.partitions.len() > 1
+        self.destination.settings.compaction.is_some() && self.topic.partitions.len() > 1
     }
 
     fn copies(&self, key: &[u8]) -> Vec<usize> {
@@ -264,7 +269,8 @@ impl Rules {
     /// Lets the later tombstones of the request find a value.
     fn note_value(&mut self, partition: usize, key: &[u8]) -> Result<(), Error> {
         let Some(index) = &mut self.index else { return Ok(()) };
-        StrayKey::new(index.keys.placement(), partition, key).map_or(Ok(()), |it| index.add(it))
+        StrayKey::new(index.keys.placement(), partition, key)
+            .map_or(Ok(()), |it| index.add(it).ok_or_else(short_of_memory))
     }
 
     /// The size up to which records share a batch. Compression can make a batch a little larger.

@@ -21,7 +21,7 @@ mod memory;
 mod native;
 mod report;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use ottla_engine::{
     Topic,
@@ -42,6 +42,9 @@ use crate::{
     reply::{Answer, Error},
     request::Request,
 };
+
+/// How long a request reads a topic for the keys of its tombstones. A later request reads on.
+const INDEX_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// Appends no record if the topic refuses one.
 pub(crate) async fn native(request: Request) -> Answer {
@@ -96,13 +99,16 @@ async fn prepare(
     let is_reachable = |partition: &usize| is_reachable(broker, &owners, topic, *partition);
     let reaches_all = broker.ownership().leads_all(topic) || all.clone().all(|it| is_reachable(&it));
     let keys = &request.services.topic_keys;
-    let may_read = request.allows(Operation::Read, ResourceKind::Topic, &topic.name);
+    let target = broker.delivery().matching_target(topic);
+    let destination = target.as_ref().unwrap_or(topic);
+    let may_read = request.allows(Operation::Read, ResourceKind::Topic, &destination.name);
     let mut rules = Box::new(Rules {
         hash: keys.known_hash(topic),
         index: None,
         may_read,
         may_search: may_read,
         topic: topic.clone(),
+        destination: destination.clone(),
         keyless: broker.random().next_u64() as usize % topic.partitions.len(),
         reachable: if reaches_all { Vec::new() } else { all.filter(is_reachable).collect() },
         limits: broker.writer().limits(topic),
@@ -117,11 +123,11 @@ async fn prepare(
         rules = match rules.prepare(request.body.clone(), parser).await?? {
             Attempt::Prepared(prepared) => return Ok(prepared),
             Attempt::NeedsKeys { mut rules, has_tombstones } => {
-                let hash = keys.hash(broker, topic).await;
+                let hash = keys.hash(topic, target.as_deref()).await;
                 rules.hash = Some(hash);
                 if has_tombstones {
                     let placement = Placement { hash, partitions: topic.partitions.len() };
-                    rules.index = keys.index(broker, topic, placement).await;
+                    rules.index = keys.index(destination, placement, INDEX_TIME_MAX).await;
                 }
                 rules.may_search = false;
                 rules
