@@ -359,7 +359,7 @@ fn a_group_that_left_an_older_topic_without_a_commit_keeps_its_records_for_a_wee
         simulate(1, |_| {
             let mut world = World::new(is_cluster);
             let visit = |world: &World, group| {
-                [0, -1].into_iter().for_each(|epoch| drop(heartbeat(world.broker(), group, "orders", epoch)));
+                [0, -1].into_iter().for_each(|epoch| heartbeat(world.broker(), group, "orders", epoch));
             };
             let is_listed = |world: &World| world.call("GET", "groups", Value::Null).contains("billing");
             world.create("orders", json!({}));

@@ -255,13 +255,7 @@ fn a_consumer_in_a_loop_of_crashes_stays_stuck_until_it_gets_past_its_record() {
     let mut site = Site::new(dir.path());
     let topic = create(&mut site.client, "orders", 1);
     site.produce(&topic, 500);
-    for round in 0..7 {
-        if round == 5 {
-            // Ten minutes have passed, so the broker deletes the empty group.
-            let store = site.broker.storage().groups();
-            assert!(eventually(|| block_thread_on(store.load_group("reader")).unwrap().is_none()));
-            site.wait(0);
-        }
+    for _ in 0..7 {
         let member = site.join("reader");
         assert_eq!(members::committed(&mut site.client, "reader", &topic, 0), -1);
         site.fetch(&topic, 0);

@@ -154,7 +154,7 @@ impl Reviewer<'_> {
     }
 
     /// Keeps the history of a member that has left before it was stuck.
-    pub(super) fn await_member(&self, key: PairKey, known: &Tracked, now: i64, results: &mut Results) {
+    fn await_member(&self, key: PairKey, known: &Tracked, now: i64, results: &mut Results) {
         if known.basis == Basis::Fetch
             && known.wait.verdict() == Verdict::Healthy
             && known.wait.still_ms(now) < ABSENCES_MAX.saturating_mul(self.stuck_after_ms)

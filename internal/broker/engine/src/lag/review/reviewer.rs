@@ -24,7 +24,7 @@ use crate::{
     consumers::{
         StoredGroups,
         fetch_positions::POSITION_BYTES,
-        history::{Basis, Change, GroupKey, LossCause, PairKey, Tracked},
+        history::{Basis, Change, LossCause, PairKey, Tracked},
     },
     groups::GroupSettings,
     metadata::internal_topics::RESEND_GROUP_PREFIX,
@@ -170,7 +170,6 @@ impl<'a> Reviewer<'a> {
         let fetches = self.fetches(&topics);
         facts.late_starts = broker.env().fetch_positions.late_starts();
         results.has_backlog = !fetches.late.is_empty() || !facts.late_starts.is_empty();
-        let mut unlisted: HashSet<_> = fetches.earlier.keys().copied().collect();
         let has_disk_limit = broker.settings().retention_disk_percent.is_some();
         let mut readers = match has_disk_limit || is_for_retention {
             true => Some(self.readers_beside_groups(&topics).await?),
@@ -195,12 +194,7 @@ impl<'a> Reviewer<'a> {
                 results.cost += TIME_PER_GROUP + TIME_PER_PARTITION * positions.len() as u32;
                 self.clear_late_starts(group, &facts).await?;
                 self.judge_group(group, &positions, is_spared, &facts, results).await?;
-                unlisted.remove(&GroupKey::of(&group.id));
             }
-        }
-        // The broker deletes a group without commits between two starts of its consumer.
-        for (key, known) in self.tracked.iter().filter(|(key, _)| unlisted.contains(&key.group())) {
-            self.await_member(*key, known, now, results);
         }
         results.cases.name_transactions(broker.storage().groups()).await?;
         let env = broker.env();
