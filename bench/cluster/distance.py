@@ -5,45 +5,20 @@ Needs Postgres's programs and confluent-kafka. All servers listen on loopback, a
 """
 
 import argparse
-import asyncio
 import os
 import statistics
 import sys
-import threading
 import time
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 sys.path.append(str(Path(__file__).resolve().parents[2] / "compat/suites"))
 from launcher import free_address, until
+from link import Link
 from machine import Machine, sql, url
-
-
-class Link:
-    """A proxy that delays the answers of a server."""
-
-    def __init__(self, server: str, seconds: float) -> None:
-        self.server, self.address, self.seconds = server, free_address(), seconds
-        loop = asyncio.new_event_loop()
-        loop.run_until_complete(asyncio.start_server(self.serve, *self.address.split(":")))
-        threading.Thread(target=loop.run_forever, daemon=True).start()
-
-    async def serve(self, from_client: asyncio.StreamReader, to_client: asyncio.StreamWriter) -> None:
-        from_server, to_server = await asyncio.open_connection(*self.server.split(":"))
-        await asyncio.gather(self.copy(from_client, to_server, False), self.copy(from_server, to_client, True))
-
-    async def copy(self, source: asyncio.StreamReader, target: asyncio.StreamWriter, is_late: bool) -> None:
-        loop = asyncio.get_running_loop()
-        with suppress(OSError):
-            while data := await source.read(1 << 20):
-                if is_late:
-                    loop.call_later(self.seconds, target.write, data)
-                else:
-                    target.write(data)
-        loop.call_later(self.seconds, target.close)
 
 
 def measure(name: str, options: argparse.Namespace, work: Callable[[int], object], pause_seconds: float = 0.05, rounds: int = 0) -> None:

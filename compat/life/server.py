@@ -17,15 +17,29 @@ PASSWORD = {"PGPASSWORD": urlsplit(os.environ["DATABASE"]).password or ""}
 HTTP = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-class Server:
-    """A single broker. All have the same configuration, apart from their directories and their consoles."""
+def ottla(address: str, *arguments: str) -> str:
+    done = subprocess.run([os.environ["OTTLA"], *arguments, "-b", address], capture_output=True, text=True)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
 
-    def __init__(self, name: str, address: str, mqtt_address: str) -> None:
+
+class Server:
+    """A single broker with `--failover`. It has its own directory and its own console."""
+
+    def __init__(self, name: str, address: str, mqtt_address: str, further: dict[str, str] | None = None,
+                 variables: dict[str, str] | None = None) -> None:
+        self.address, self.mqtt_address = address, mqtt_address
         self.data, self.config, self.http = WORK / name, WORK / f"{name}.toml", free_address()
         settings = {"data": self.data, "listeners": f"PLAINTEXT://{address}", "mqtt.listen": mqtt_address, "http.listen": self.http,
-                    "bucket.url": "s3://ottla/backup", "log.retention.check.interval.ms": 5000}
+                    "bucket.url": "s3://ottla/backup", "log.retention.check.interval.ms": 5000, **(further or {})}
         self.config.write_text("".join(f'"{name}" = "{value}"\n' for name, value in settings.items()))
-        self.process = Process(LOGS / f"{name}.log", [os.environ["OTTLA"], "serve", "--config", str(self.config), "--failover"])
+        self.process = Process(LOGS / f"{name}.log", [os.environ["OTTLA"], "serve", "--config", str(self.config), "--failover"], variables)
+
+    def is_ready(self) -> bool:
+        """Raises an OSError while the broker waits."""
+        self.process.output()
+        with HTTP.open(f"http://{self.http}/readyz", timeout=30) as answer:
+            return bool(answer.status == 200)
 
     def metric(self, name: str) -> float | None:
         with HTTP.open(f"http://{self.http}/metrics", timeout=30) as answer:

@@ -329,6 +329,9 @@ pub struct UndeleteArgs {
     /// Take the topic as it was at a time such as 2026-03-01T12:00:00Z, or an age such as 15m [default: before its last deletion]
     #[arg(long, value_name = "TIME", requires = "topic", value_parser = moment)]
     pub at: Option<TimestampMs>,
+    /// Bring the records back even if the topic's view or schedule cannot come with them
+    #[arg(long, requires = "topic")]
+    pub accept_loss: bool,
 }
 
 /// The subcommands of `ottla storage` that need no broker. Only `repair` and `import` change a data directory.

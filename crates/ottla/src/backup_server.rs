@@ -38,6 +38,8 @@ pub struct Scratch {
 pub struct TopicServer {
     /// The topic as it was.
     pub topic: TopicRow,
+    /// Its view, if it is ordered.
+    pub view: Option<TopicRow>,
     pub restored: Restored,
     pub private: PrivateServer,
 }
@@ -97,14 +99,14 @@ impl TopicServer {
         let Preparation { environment, dir, options, bucket, .. } = &prepared;
         let opened = open_topic(environment.clone(), dir, options, bucket, restore, name)
             .map_err(OpenError::Restore)?;
-        let Some(OpenTopic { storage, row, restored }) = opened else { return Ok(None) };
-        Ok(Some(Self { topic: row, restored, private: prepared.serve(storage)? }))
+        let Some(OpenTopic { storage, row, view, restored }) = opened else { return Ok(None) };
+        Ok(Some(Self { topic: row, view, restored, private: prepared.serve(storage)? }))
     }
 
     /// The size of each partition, including the segments in the bucket.
-    pub fn partition_bytes(&self) -> Vec<u64> {
+    pub fn partition_bytes(&self, topic: &TopicRow) -> Vec<u64> {
         let topics = self.private.server.broker().topics();
-        topics.with_id(self.topic.id).iter().flat_map(|it| &it.partitions).map(|log| log.size()).collect()
+        topics.with_id(topic.id).iter().flat_map(|it| &it.partitions).map(|log| log.size()).collect()
     }
 
     /// The offset after the last record of each partition.

@@ -1,6 +1,6 @@
 //! Tells the commands in a container how to reach its broker, from the configuration that `ottla health` reads too.
 //!
-//! A command gets only secrets that its user can read anyway.
+//! The check of a move reaches the old broker in the same way. A command gets only secrets that its user can read anyway.
 
 use std::{
     error::Error,
@@ -57,18 +57,20 @@ pub fn configured_login() -> Option<[Pair; 2]> {
     login(&config::load(&Flags::default(), &Machine).ok()?)
 }
 
+/// The way to a listener for requests that need no login.
+pub fn without_login(config: &Config, listener: &Listener) -> Result<OwnBroker, Box<dyn Error>> {
+    let mut own = unsecured(config, listener);
+    if listener.protocol.tls {
+        own.properties.push((PROTOCOL.into(), "SSL".into()));
+        add_certificates(&mut own, config, listener, Given(&[]))?;
+    }
+    Ok(own)
+}
+
 fn read(given: Given<'_>) -> Result<Option<OwnBroker>, Box<dyn Error>> {
     let config = config::load(&Flags::default(), &Machine)?;
     let Some(listener) = choose(&config, given) else { return Ok(None) };
-    let address = dialled(listener.address);
-    let is_localhost = address.ip() == Ipv4Addr::LOCALHOST || listener.address.ip().is_unspecified();
-    let mut own = OwnBroker {
-        seed: if is_localhost { format!("localhost:{}", address.port()) } else { address.to_string() },
-        address,
-        advertised: config.advertised(listener).map(|it| (it.host.clone(), it.port)),
-        properties: Vec::new(),
-        certificates: Vec::new(),
-    };
+    let mut own = unsecured(&config, listener);
     // A user who names the protocol has set up the security, and may be testing it.
     if given.protocol().is_some() {
         return Ok(Some(own));
@@ -82,13 +84,36 @@ fn read(given: Given<'_>) -> Result<Option<OwnBroker>, Box<dyn Error>> {
         own.properties.extend(login(&config).filter(|_| !given.has_login()).into_iter().flatten());
     }
     if listener.protocol.tls {
-        own.certificates =
-            known_certificates(&settings).map_err(|it| config.fault(&listener.name, it.setting, it.why))?;
-        if settings.client_certificates == "required" && !given.has(&["ssl.key", "ssl.certificate"]) {
-            own.properties.extend(client_certificate(&settings));
-        }
+        add_certificates(&mut own, &config, listener, given)?;
     }
     Ok(Some(own))
+}
+
+fn unsecured(config: &Config, listener: &Listener) -> OwnBroker {
+    let address = dialled(listener.address);
+    let is_localhost = address.ip() == Ipv4Addr::LOCALHOST || listener.address.ip().is_unspecified();
+    OwnBroker {
+        seed: if is_localhost { format!("localhost:{}", address.port()) } else { address.to_string() },
+        address,
+        advertised: config.advertised(listener).map(|it| (it.host.clone(), it.port)),
+        properties: Vec::new(),
+        certificates: Vec::new(),
+    }
+}
+
+fn add_certificates(
+    own: &mut OwnBroker,
+    config: &Config,
+    listener: &Listener,
+    given: Given<'_>,
+) -> Result<(), Box<dyn Error>> {
+    let settings = own_settings(config, listener)?;
+    own.certificates =
+        known_certificates(&settings).map_err(|it| config.fault(&listener.name, it.setting, it.why))?;
+    if settings.client_certificates == "required" && !given.has(&["ssl.key", "ssl.certificate"]) {
+        own.properties.extend(client_certificate(&settings));
+    }
+    Ok(())
 }
 
 /// The listener on which a command most likely succeeds.

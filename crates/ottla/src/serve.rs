@@ -73,7 +73,7 @@ async fn run(config: Config, log_levels: Arc<dyn LogLevels>, hooks: Hooks<'_>) -
     };
     let parts =
         Parts { log_levels: Some(log_levels), before_serving: Some(Box::new(register)), ..Parts::default() };
-    let server = if config.settings.bucket.fails_over {
+    let server = if config.settings.may_wait_at_start() {
         // This start may wait for days, and the first process of a container ignores a signal without a handler.
         let mut terminate = signal(SignalKind::terminate()).map_err(Error::System)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(Error::System)?;

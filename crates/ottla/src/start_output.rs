@@ -79,6 +79,9 @@ pub fn print(server: &Description, broker: &Broker) {
                 _ if config.settings.durability == Durability::Os => {
                     "a power cut can lose acknowledged records"
                 }
+                _ if config.settings.durability == Durability::Bucket => {
+                    "acknowledged when the bucket has it"
+                }
                 true => "direct writes",
                 false => "synced after each write",
             };

@@ -11,6 +11,7 @@ use ottla_cli::{
     undelete::{Destination, NameUse, Original, Outcome},
 };
 use ottla_records::TimestampMs;
+use ottla_storage::TopicRow;
 use ottla_storage_bucket::{
     Bucket,
     claims::check_kind,
@@ -118,20 +119,14 @@ async fn execute(flags: &UndeleteArgs, context: &Context) -> Result<(), CommandE
     server.restored.lost.iter().for_each(|loss| terminal::note(&format!("problem: {loss}")));
     let moment = server.restored.time;
     let time = show_time(server.restored.time);
-    let original = Original {
-        address: server.private.server.address(),
-        login: &server.private.login(),
-        name: topic,
-        id: server.topic.id.0,
-        moment: moment.0,
-        settings: &server.topic.settings,
-        partition_bytes: server.partition_bytes(),
-    };
+    let login = server.private.login();
+    let view = server.view.as_ref().map(|row| Box::new(original_of(&server, &login, row)));
+    let original = Original { view, ..original_of(&server, &login, &server.topic) };
     if present == Some(server.topic.id.0) {
         note_lost_offsets(&destination.starts(topic, original.partition_bytes.len()).await?, &server);
     }
     let outcome = tokio::select! {
-        outcome = destination.restore(&original) => outcome,
+        outcome = destination.restore(&original, flags.accept_loss) => outcome,
         () = scratch.interrupt.arrived() => Err(interrupted()),
     };
     let (offsets, groups) = match outcome.map_err(advise_to_continue)? {
@@ -162,6 +157,19 @@ async fn execute(flags: &UndeleteArgs, context: &Context) -> Result<(), CommandE
             )
         },
     )?)
+}
+
+fn original_of<'a>(server: &TopicServer, login: &'a [(&'a str, &'a str)], row: &'a TopicRow) -> Original<'a> {
+    Original {
+        address: server.private.server.address(),
+        login,
+        name: &row.name,
+        id: row.id.0,
+        moment: server.restored.time.0,
+        settings: &row.settings,
+        partition_bytes: server.partition_bytes(row),
+        view: None,
+    }
 }
 
 /// Names the records that arrived after the restore point, and that the topic has lost since. `starts` are its present first offsets.

@@ -11,8 +11,10 @@ use std::{
     time::Duration,
 };
 
+use ottla_engine::settings::Durability;
 use ottla_health::catalogue::{BACKUP_OFF, BACKUP_ON_SAME_DISK};
 use ottla_http::StartDelay;
+use ottla_monitor::StopCause;
 use ottla_storage::{
     Disk, Objects, bucket_folder,
     conditions::{Case, Conditions},
@@ -21,9 +23,9 @@ use ottla_storage_bucket::{
     Awaited, Bucket, BucketOptions, Copier, CopyOptions, KeyFile, OpenError, Wait,
     claims::{self, ClaimError},
     cuts::Target,
-    restore::{Progress, RestoreOptions},
+    restore::{Progress, RestoreError, RestoreOptions},
 };
-use ottla_storage_local::{Environment, LocalStorage, Options};
+use ottla_storage_local::{Environment, LocalStorage, LocalStorageError, Options};
 pub use ottla_storage_objects::Keys;
 use ottla_storage_objects::{S3Options, is_busy, open_bucket, open_bucket_or_folder, with_keys};
 use tokio::task::spawn_blocking;
@@ -111,6 +113,7 @@ pub fn connect(config: &Config) -> Result<Option<Bucket>, Error> {
     let Some((url, objects)) = settings.bucket.url.as_ref().zip(objects(config)?) else { return Ok(None) };
     let options = BucketOptions {
         trusts_create: settings.bucket.is_unfenced,
+        is_awaited: settings.durability == Durability::Bucket,
         is_busy,
         ..BucketOptions::new(url, settings.memory.bucket)
     };
@@ -146,6 +149,7 @@ pub(crate) async fn open(
     let key_file = settings.key_file.as_ref().map(PathBuf::from).filter(|path| path.is_file());
     let copy = CopyOptions {
         interval: settings.interval,
+        is_awaited: config.settings.durability == Durability::Bucket,
         // The engine sets the history, because the stored settings may have a longer one than the configuration.
         history: Duration::MAX,
         max_lag: settings.lag_max,
@@ -163,8 +167,8 @@ pub(crate) async fn open(
     let options = options.clone();
     let own_bucket = bucket.clone();
     let open = move || ottla_storage_bucket::open(environment, &dir, &options, own_bucket, &copy, restore);
-    if !settings.fails_over {
-        return Ok(if settings.restores { log_during(&progress, open)? } else { open()? });
+    if !config.settings.may_wait_at_start() {
+        return Ok(open()?);
     }
     // The wait may never end, so the caller must be able to give it up.
     let mut waiting = CancelOnDrop(Some(bucket));
@@ -178,7 +182,30 @@ pub(crate) async fn open(
     };
     report(None);
     waiting.0 = None;
-    Ok(opened.map_err(|error| Error::System(error.into()))??)
+    let opened = opened.map_err(|error| Error::System(error.into()))?.map_err(Error::from);
+    // The caller reports a lost bucket.
+    if let Err(error) = &opened
+        && settings.fails_over
+        && !is_lost(error)
+        && !is_in_use(error)
+    {
+        let without_failover = Some(config.data.clone());
+        monitor.stopping(Some(StopCause { why: error.to_string(), without_bucket: None, without_failover }));
+    }
+    opened
+}
+
+/// Whether another broker runs on the data directory.
+fn is_in_use(error: &Error) -> bool {
+    use LocalStorageError::InUse;
+    matches!(
+        error,
+        Error::Open(InUse { .. })
+            | Error::Bucket(
+                OpenError::Claim(ClaimError::Directory(InUse { .. }))
+                    | OpenError::Restore(RestoreError::Lock(InUse { .. }))
+            )
+    )
 }
 
 /// Probes need no user, so the reason names neither the bucket nor its error.
@@ -186,6 +213,7 @@ fn delay(Wait { awaited, why }: Wait) -> StartDelay {
     let reason = match awaited {
         Awaited::Owner => "the broker waits, because another broker owns its bucket",
         Awaited::Lease => "the broker waits until no other broker can have a lease of its bucket",
+        Awaited::Upload => "the broker waits until its bucket has all of its data",
         Awaited::Bucket => "the broker waits, because it cannot use its bucket; its log has the error",
     };
     StartDelay { reason, fault: (awaited == Awaited::Bucket).then_some(why) }

@@ -12,7 +12,7 @@ use ottla_storage_sim::SimHost;
 use tokio::runtime::Handle;
 
 use crate::{
-    Error, cluster_address, cluster_certificate, commit_directory,
+    Error, certificate_hosts, cluster_address, commit_directory,
     config::{Config, ConfigError, cluster::database_url},
     listener_security::Secured,
 };
@@ -88,9 +88,9 @@ pub(crate) async fn open(
         options.segment_bytes = SEGMENT_BYTES_WITHOUT_BUCKET;
         options.commit_directory = commit_directory::prepare();
     }
-    if config.settings.cluster.checks_address && cluster_certificate::lacks_host(config) {
+    if config.settings.cluster.checks_address && certificate_hosts::lacks_host(config) {
         let others = connected_brokers(&reader).await;
-        cluster_certificate::check(config, &others)?;
+        certificate_hosts::check(config, &others)?;
     }
     if config.settings.cluster.checks_address && !config.advertise.is_empty() {
         let others = connected_brokers(&reader).await;

@@ -143,6 +143,10 @@ impl Error {
         match self {
             Self::Declared(error) if !error.is_of_storage() => exit::USAGE,
             Self::Config(_) | Self::NoStorage | Self::SecuredData(_) => exit::USAGE,
+            Self::Bucket(
+                OpenError::Claim(ClaimError::NoFence { .. })
+                | OpenError::Restore(RestoreError::Claim(ClaimError::NoFence { .. })),
+            ) => exit::USAGE,
             Self::Listen(..) | Self::ListenMqtt(..) | Self::ListenHttp(..) | Self::ListenRegistry(..) => {
                 exit::NO_LISTENER
             }

@@ -40,7 +40,7 @@
 // - `config` reads files, flags and variables, and fits the budget into the host's limits.
 // - `storage`, `bucket`, `cluster`, `listen`, `http` and `mqtt` each start one part. `temporary` runs brokers for tests.
 // - `monitor` reaches the monitor, on the thread of HTTP or on its own.
-// - `listener_security`, `certificates`, `cluster_certificate`, `renewal` and `tokens` secure the listeners. `secured_data` refuses an open
+// - `listener_security`, `certificates`, `certificate_hosts`, `renewal` and `tokens` secure the listeners. `secured_data` refuses an open
 //   start.
 
 // The hidden items are for the binary and the tests. They may change in any release.
@@ -51,12 +51,12 @@ pub mod authority;
 #[doc(hidden)]
 pub mod bucket;
 mod builder;
+#[doc(hidden)]
+pub mod certificate_hosts;
 mod certificates;
 #[doc(hidden)]
 pub mod cluster;
 mod cluster_address;
-#[doc(hidden)]
-pub mod cluster_certificate;
 mod cluster_listeners;
 mod commit_directory;
 #[doc(hidden)]

@@ -1,6 +1,6 @@
 //! Renews the broker's certificate if it comes from the [authority](crate::authority) of `ottla init`.
 //!
-//! This module only replaces the file, in one rename, and adds the hosts of a cluster's broker to the names.
+//! This module only replaces the file, in one rename, and adds the broker's advertised hosts to the names.
 //! `listener_security.rs` notices the change, as it does for any certificate.
 //! A certificate from another authority is never replaced. A missing file is written again.
 
@@ -226,7 +226,7 @@ fn replace(path: &Path, text: &str) -> io::Result<()> {
     let staged = path.with_extension("new");
     // Several brokers may share the directory. The lock also makes it safe to remove the file that a crash has left.
     let dir = File::open(path.with_file_name("."))?;
-    dir.try_lock()?;
+    dir.lock()?;
     let _ = fs::remove_file(&staged);
     let mut file = File::options().write(true).create_new(true).mode(0o600).open(&staged)?;
     // If root runs the broker once, the usual user must still be able to read the key. Only root can give a file away.

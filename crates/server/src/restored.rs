@@ -2,14 +2,14 @@
 
 use ottla_engine::{Broker, LossyRestore, StartError, load_note, settings::Value, store_note};
 use ottla_health::{
-    catalogue::{DATA_MOVED, DATA_RESTORED, NEWER_DATA_EXISTED},
+    catalogue::{DATA_MOVED, DATA_RESTORED, NEWER_DATA_EXISTED, TOOK_OVER},
     consumers::WARNING_MS,
 };
 use ottla_storage::{Clock, Storage, conditions::Case};
 use ottla_storage_bucket::OpenError;
 use ottla_storage_local::STATE_FILE;
 use ottla_storage_tools::{
-    RESTORE_NOTE, RestoreNote, is_copy_of_running, restore_in_place, show_time, unmark_running,
+    RESTORE_NOTE, RestoreNote, is_copied_directory, restore_in_place, show_time, unmark_running,
 };
 
 use crate::{
@@ -21,16 +21,14 @@ use crate::{
 pub(crate) fn adopt_snapshot(config: &mut Config, clock: &dyn Clock) -> Result<(), Error> {
     let is_declared = config.settings.given(FROM_SNAPSHOT) == Some(&Value::Boolean(true));
     // Without a database, the storage says what is missing.
-    let is_copy = is_copy_of_running(&config.data) && config.data.join(STATE_FILE).is_file();
+    let is_copy = is_copied_directory(&config.data) && config.data.join(STATE_FILE).is_file();
     if is_declared || is_copy {
         restore_in_place(&config.data, clock.wall()).map_err(|error| OpenError::Restore(error.into()))?;
         // A start that fails later must not repeat this, because each restore skips schema ids.
         unmark_running(&config.data).map_err(|error| Error::Data { dir: config.data.clone(), error })?;
     }
     if is_copy {
-        config
-            .notes
-            .push("the data directory is a copy of a running broker's, so it counts as restored".into());
+        config.notes.push("the data directory is a copy, so it counts as restored".into());
     }
     if is_declared {
         config.warnings.push(
@@ -42,14 +40,15 @@ pub(crate) fn adopt_snapshot(config: &mut Config, clock: &dyn Clock) -> Result<(
     Ok(())
 }
 
-/// `None` unless this is the first start after a restore that was no planned move.
+/// `None` unless this is the first start after a restore that may have lost changes.
 pub(crate) async fn lossy_restore(
     storage: &dyn Storage,
     clock: &dyn Clock,
 ) -> Result<Option<LossyRestore>, StartError> {
     let now = clock.wall();
     let note = RestoreNote::in_settings(&storage.settings().load_settings().await?);
-    let note = note.filter(|it| it.started.is_none() && it.stop_before_move(now).is_none());
+    let note =
+        note.filter(|it| it.started.is_none() && !it.is_complete && it.stop_before_move(now).is_none());
     Ok(note.map(|it| LossyRestore { point: it.point, earliest: it.earliest }))
 }
 
@@ -75,6 +74,10 @@ pub(crate) async fn report(config: &mut Config, broker: &Broker) -> Result<(), E
     if let Some(stop) = note.stop_before_move(started) {
         let detail = format!("{age}; it has every change up to the old broker's stop at {}", show_time(stop));
         broker.conditions().raise(&DATA_MOVED, Case::new(&subject, &detail));
+        config.notes.push(format!("the data was restored from a backup: {detail}"));
+    } else if note.is_complete {
+        let detail = "it has every change that the old broker has acknowledged";
+        broker.conditions().raise(&TOOK_OVER, Case::new(&subject, &detail));
         config.notes.push(format!("the data was restored from a backup: {detail}"));
     } else {
         broker.conditions().raise(&DATA_RESTORED, Case::new(&subject, &age));

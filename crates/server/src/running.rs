@@ -21,12 +21,12 @@ use ottla_mqtt::{Handover, Mqtt, MqttConfig};
 use ottla_network::{ContainerName, Network, NetworkConfig, runtime::RuntimeThread};
 use ottla_storage::{Clock, Random, Storage, SystemClock, SystemRandom, conditions::Conditions};
 use ottla_storage_bucket::Copier;
-use ottla_storage_tools::{mark_running, unmark_running};
+use ottla_storage_tools::mark_running;
 use rustix::process::{Resource, getrlimit};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use crate::{
-    Error, Kept, MqttAddress, Parts, Secured, admin, bucket, cluster, cluster_address, cluster_certificate,
+    Error, Kept, MqttAddress, Parts, Secured, admin, bucket, certificate_hosts, cluster_address,
     cluster_listeners,
     config::Config,
     declared_topics,
@@ -66,8 +66,6 @@ pub(crate) struct Running {
     mqtt: Handover,
     /// The data directory, for the advice in an alert.
     data: PathBuf,
-    /// Whether that directory has the mark of a running broker.
-    is_marked: bool,
 }
 
 impl Running {
@@ -89,11 +87,9 @@ impl Running {
 
         // The parts that start before the broker raise their conditions here.
         let conditions = Conditions::new(clock.clone());
-        if cluster::is_configured(&config).unwrap_or(false) {
-            cluster_certificate::add_hosts(&config, &*clock);
-        }
         // A certificate may have expired while the broker was stopped.
         let renewal_time = renewal::start(&config, &clock, &conditions);
+        certificate_hosts::add_hosts(&config, &*clock)?;
         // The sockets come first, so that a port in use leaves the data untouched.
         let listeners = match parts.listeners {
             Some(given) => EarlyListeners::Bound(given),
@@ -121,7 +117,7 @@ impl Running {
         self.copier = copier;
         if let Kept::OnDisk { .. } = kept {
             // A full disk must not prevent the start.
-            self.is_marked = mark_running(&config.data).is_ok();
+            let _ = mark_running(&config.data);
         }
         let listeners = listeners.bind(&config, &conditions)?;
         let kafka = listeners.kafka_addresses()?;
@@ -222,7 +218,11 @@ impl Running {
     pub(crate) async fn abandon(self, error: &Error, fault: Option<String>) {
         let why = bucket::is_lost(error).then(|| error.to_string()).or(fault.filter(|_| self.is_replaced()));
         if let (Some(monitor), Some(why)) = (&self.monitor, why) {
-            monitor.stopping(Some(StopCause { why, without_bucket: Some(self.data.clone()) }));
+            monitor.stopping(Some(StopCause {
+                why,
+                without_bucket: Some(self.data.clone()),
+                without_failover: None,
+            }));
         }
         let _ = self.stop(None).await;
     }
@@ -246,13 +246,16 @@ impl Running {
             address_tests,
             network,
             mqtt,
-            data,
-            is_marked,
+            data: _,
         } = self;
         let cluster = storage.as_ref().and_then(|storage| storage.cluster());
         measuring.iter().chain(&address_tests).for_each(JoinHandle::abort);
         if let Some(monitor) = &monitor {
-            monitor.stopping(fault.clone().map(|why| StopCause { why, without_bucket }));
+            monitor.stopping(fault.clone().map(|why| StopCause {
+                why,
+                without_bucket,
+                without_failover: None,
+            }));
         }
         mqtt.prepare().await;
         if let Some(broker) = broker {
@@ -272,10 +275,6 @@ impl Running {
                 // No condition: the broker has stopped serving.
                 tracing::error!("a task of the broker did not shut down cleanly: {error}");
             }
-        }
-        if is_marked && fault.is_none() {
-            // Clients can change nothing more. If the mark stays, only a later move counts as a restore.
-            let _ = unmark_running(&data);
         }
         let closed = match &storage {
             Some(storage) => storage.close().await,

@@ -1,7 +1,7 @@
 //! A bucket in memory, with faults, for a single broker.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     future::pending,
     ops::{Bound, Range},
@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use ottla_storage::{BucketCall, Creation, ObjectError, Objects, Random, Revision, SeededRandom};
 use parking_lot::Mutex;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// The keys in one answer, as with S3.
 const PAGE: usize = 1000;
@@ -21,6 +21,10 @@ const PAGE: usize = 1000;
 const STALL_PAUSE: Duration = Duration::from_millis(20);
 /// A call that has failed may take effect this much later.
 const LATE_MS_MAX: u64 = 10_000;
+/// A listing needs this time for each delete marker in its folder, about as in MinIO.
+const MARKER_TIME: Duration = Duration::from_micros(100);
+/// How long a racy store takes from its check of a condition to the write.
+const RACE_WINDOW: Duration = Duration::from_millis(10);
 const PACKET_BYTES: usize = 8 << 10;
 
 type Contents = BTreeMap<String, Bytes>;
@@ -29,6 +33,8 @@ type Contents = BTreeMap<String, Bytes>;
 #[derive(Clone)]
 pub struct SimBucket {
     contents: Arc<Mutex<Contents>>,
+    /// The deleted keys, if the bucket keeps versions.
+    markers: Arc<Mutex<Option<BTreeSet<String>>>>,
     link: Arc<Mutex<Link>>,
     random: Arc<SeededRandom>,
 }
@@ -47,13 +53,23 @@ struct Link {
     upload_rate: Option<Arc<tokio::sync::Mutex<u32>>>,
     faulty_percent: u64,
     ignores_conditions: bool,
+    has_racy_conditions: bool,
+    /// How long the host remembers a missing key.
+    missing_time: Duration,
+    missing_until: BTreeMap<String, Instant>,
+    listed_markers: usize,
     requests: [u64; BucketCall::ALL.len()],
 }
 
 impl SimBucket {
     /// An empty bucket. The seed decides the faults.
     pub fn new(seed: u64) -> Self {
-        Self { contents: Arc::default(), link: Arc::default(), random: Arc::new(SeededRandom::new(seed)) }
+        Self {
+            contents: Arc::default(),
+            markers: Arc::default(),
+            link: Arc::default(),
+            random: Arc::new(SeededRandom::new(seed)),
+        }
     }
 
     /// A clone for a broker.
@@ -98,7 +114,7 @@ impl SimBucket {
         self.link.lock().stalled_prefix = prefix.map(Into::into);
     }
 
-    /// Makes all writes wait, or go on.
+    /// Makes all writes wait, or go on. Like MinIO, the store still refuses at once to create an object that exists.
     pub fn stall_writes(&self, stalls_writes: bool) {
         self.link.lock().stalls_writes = stalls_writes;
     }
@@ -121,6 +137,26 @@ impl SimBucket {
     /// Makes `create` overwrite objects, as some stores do.
     pub fn ignore_conditions(&self) {
         self.link.lock().ignores_conditions = true;
+    }
+
+    /// Lets all `create` calls succeed that overlap, as some releases of Ceph do.
+    pub fn race_conditions(&self) {
+        self.link.lock().has_racy_conditions = true;
+    }
+
+    /// Lets this host remember for this time that a small object was missing, as a caching proxy does.
+    pub fn cache_missing_keys(&self, time: Duration) {
+        self.link.lock().missing_time = time;
+    }
+
+    /// Lets each deletion leave a marker, which slows the listings of its folder.
+    pub fn keep_delete_markers(&self) {
+        self.markers.lock().get_or_insert_default();
+    }
+
+    /// How many delete markers the listings of this host have passed.
+    pub fn listed_markers(&self) -> usize {
+        self.link.lock().listed_markers
     }
 
     /// All keys, in order.
@@ -240,11 +276,26 @@ impl Objects for SimBucket {
     }
 
     async fn revision(&self, key: &str) -> Result<Option<Revision>, ObjectError> {
+        if self.link.lock().missing_until.get(key).is_some_and(|until| Instant::now() < *until) {
+            return Ok(None);
+        }
         let found = self.call(BucketCall::Get, key, |all, key| all.get(&key).cloned()).await?;
+        let missing_time = self.link.lock().missing_time;
+        if found.is_none() && !missing_time.is_zero() {
+            self.link.lock().missing_until.insert(key.into(), Instant::now() + missing_time);
+        }
         Ok(found.map(|bytes| Revision { tag: Some(tag(&bytes)), bytes, version: None }))
     }
 
     async fn create(&self, key: &str, bytes: Bytes) -> Result<Creation, ObjectError> {
+        let exists = self.object(key).is_some();
+        if exists && self.link.lock().stalls_writes {
+            return Ok(Creation::Exists);
+        }
+        if !exists && self.link.lock().has_racy_conditions {
+            sleep(RACE_WINDOW).await;
+            return self.put(key, vec![bytes]).await.map(|()| Creation::Stored);
+        }
         Ok(if self.replace(key, bytes, None).await? { Creation::Stored } else { Creation::Exists })
     }
 
@@ -261,13 +312,26 @@ impl Objects for SimBucket {
 
     async fn delete(&self, keys: Vec<String>) -> Result<(), ObjectError> {
         let first = keys.first().cloned().unwrap_or_default();
-        self.call(BucketCall::Delete, &first, move |all, _| keys.iter().for_each(|key| drop(all.remove(key))))
-            .await
+        let markers = self.markers.clone();
+        self.call(BucketCall::Delete, &first, move |all, _| {
+            keys.iter().for_each(|key| drop(all.remove(key)));
+            if let Some(markers) = markers.lock().as_mut() {
+                markers.extend(keys);
+            }
+        })
+        .await
     }
 
     async fn list(&self, prefix: &str, after: Option<&str>) -> Result<Vec<String>, ObjectError> {
         let prefix = format!("{prefix}/");
         let after = after.unwrap_or_default().max(prefix.as_str()).to_owned();
+        let markers = self.markers.lock().as_ref().map_or(0, |markers| {
+            markers.range(after.clone()..).take_while(|key| key.starts_with(&prefix)).count()
+        });
+        if markers > 0 {
+            self.link.lock().listed_markers += markers;
+            sleep(MARKER_TIME * markers as u32).await;
+        }
         self.call(BucketCall::List, &prefix, move |all, prefix| {
             let later = all.range((Bound::Excluded(after), Bound::Unbounded)).map(|(key, _)| key);
             later.take_while(|key| key.starts_with(&prefix)).take(PAGE).cloned().collect()

@@ -81,8 +81,19 @@ impl Connector {
         within: Duration,
         greet: &Greeting<'_, T>,
     ) -> Result<Greeted<T>, Error> {
+        self.open_at(address, address, within, greet).await
+    }
+
+    /// The same with a stream to `target`. The certificate must still fit `address`.
+    pub(super) async fn open_at<T>(
+        &self,
+        address: &Address,
+        target: &Address,
+        within: Duration,
+        greet: &Greeting<'_, T>,
+    ) -> Result<Greeted<T>, Error> {
         let secured = |stream| async move { greet(self.secure(stream, address).await?).await }.boxed();
-        self.dial(address, within, &secured).await
+        self.dial(target, within, &secured).await
     }
 
     #[cfg_attr(not(feature = "tls"), expect(unused_variables))]

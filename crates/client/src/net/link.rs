@@ -14,7 +14,7 @@ use super::{
     address::{Address, Greeted},
     connection::ConnectionSettings,
     connector::Connector,
-    handshake::shake_hands,
+    handshake::{self, shake_hands, shake_hands_and_identify},
     sasl::session::Session,
     versions::Versions,
     wire::Wire,
@@ -95,11 +95,48 @@ impl Links {
         self.connect(address, true).await.map(drop)
     }
 
+    /// Whether a new connection to one IP address of `host:port` reaches this broker of this cluster. `None` if the broker is too
+    /// old to tell. This needs no login, and the caller limits the time.
+    ///
+    /// # Errors
+    /// The same as [`Links::open`].
+    pub async fn is_broker(
+        &self,
+        address: &str,
+        ip: SocketAddr,
+        cluster_id: &str,
+        node_id: i32,
+    ) -> Result<Option<bool>, Error> {
+        let mut wire = self.wire_at(address, ip).await?;
+        handshake::is_broker(&mut wire, address, cluster_id, node_id).await
+    }
+
+    /// Asks in the same way for the id of the broker's process. Only a single Ottla broker has one.
+    ///
+    /// # Errors
+    /// The same as [`Links::open`].
+    pub async fn process(&self, address: &str, ip: SocketAddr) -> Result<Option<Vec<u8>>, Error> {
+        let mut wire = self.wire_at(address, ip).await?;
+        let (_, process) = shake_hands_and_identify(&mut wire, address, true).await?;
+        Ok(process.map(|id| id.to_vec()))
+    }
+
     /// Drops the remembered addresses of `host:port`.
     pub fn forget(&self, address: &str) {
         if let Ok(Address { host, .. }) = address.parse() {
             self.settings.connector.names.forget(&host);
         }
+    }
+
+    async fn wire_at(&self, address: &str, ip: SocketAddr) -> Result<Wire, Error> {
+        let settings = &self.settings;
+        let greet = |stream| {
+            let wire = Wire::new(stream, settings.client_id.clone());
+            async move { Ok::<_, Error>(wire) }.boxed()
+        };
+        let address: Address = address.parse()?;
+        let target = Address { host: ip.ip().to_string(), port: ip.port() };
+        Ok(settings.connector.open_at(&address, &target, settings.connect_timeout, &greet).await?.outcome)
     }
 
     async fn connect(&self, address: &str, shakes_hands: bool) -> Result<Link, Error> {

@@ -77,7 +77,7 @@ pub fn secure(address: &HostPort, has_mqtt: bool, keystore: &Path, password: &st
     format!(
         r#"# Clients need TLS and a password. The broker listens {reach}.
 listen = "SASL_SSL://{host}:{port}"
-# The address that clients are told to connect to. Its host must be in names.txt, beside the certificate.
+# The address that clients are told to connect to. The broker adds its host to the certificate.
 advertise = "SASL_SSL://{address}"
 # The address for MQTT clients, which have the same users and permissions.
 {off}"mqtt.listen" = "SASL_SSL://{host}:8883"

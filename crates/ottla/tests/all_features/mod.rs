@@ -51,7 +51,8 @@ fn stop(web: Web) -> TempDir {
 fn filled() -> TempDir {
     static ARCHIVE: LazyLock<Vec<u8>> = LazyLock::new(|| {
         let home = stop(fill());
-        let args = ["-cf", "-", "--exclude=state.db-reserve", "ottla-data"];
+        // Without the file `running`, the copy does not count as a restore.
+        let args = ["-cf", "-", "--exclude=state.db-reserve", "--exclude=running", "ottla-data"];
         Command::new("tar").args(args).current_dir(&home).output().unwrap().stdout
     });
     let copy = dir();

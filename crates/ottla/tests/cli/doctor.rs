@@ -4,11 +4,12 @@ use std::{
     fs,
     io::{Read, Write},
     net::{SocketAddr, TcpListener, TcpStream},
+    sync::atomic::{AtomicUsize, Ordering},
     thread,
     time::{Duration, Instant},
 };
 
-use ottla_client::{Kafka, Record, block_on, blocking::GroupConsumer};
+use ottla_client::{Kafka, Record, block_on, blocking::GroupConsumer, config::Config, link::Links};
 use ottla_protocol::{
     Encoder, Piece, RequestFrame, encode_response,
     messages::{
@@ -21,6 +22,7 @@ use ottla_protocol::{
         },
     },
 };
+use ottla_server::Server;
 use ottla_testing::{Action, ApiKey, Cluster, ErrorCode, Filter, KafkaVersion, Proxy};
 use ottla_testing_internal::{Authority, Security, TestBroker, time_limit};
 
@@ -81,6 +83,35 @@ fn an_advertised_address_may_differ_but_must_lead_to_its_broker() {
     let (cluster, shell) = three_brokers(3);
     cluster.advertise(3, cluster.address(1));
     check(&shell, "", &["advertised-elsewhere|broker 3|broker 1 also advertises [..]"]);
+    shell.check("ottla doctor | grep -c 'does not tell which'", "1\n[exit 6]");
+}
+
+#[test]
+fn a_load_balancer_that_sometimes_picks_another_broker_is_found() {
+    let shell = Shell::new(serve(balanced_broker));
+    let found =
+        "advertised-elsewhere|broker 1|[..]another broker of the cluster answers there|[..] HOST:PORT";
+    check(&shell, TIMEOUT, &[found]);
+    shell.check(
+        &format!("ottla doctor {TIMEOUT} | grep -c 'advertised .*reached 0 of 1 broker'"),
+        "1\n[exit 6]",
+    );
+}
+
+#[test]
+fn each_broker_of_a_cluster_confirms_only_its_own_id() {
+    let site = Server::builder().temporary().brokers(2).start_blocking().unwrap();
+    let admin = Kafka::builder(site.bootstrap().split(',')).build().unwrap().admin();
+    let cluster_id = block_on(admin.describe_cluster()).unwrap().cluster_id.unwrap();
+    let config = Config::from_properties([("bootstrap.servers", &*site.bootstrap())]).unwrap();
+    let links = Links::new(&config).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    for (id, ip) in site.brokers() {
+        for (expected, _) in site.brokers() {
+            let answer = runtime.block_on(links.is_broker(&ip.to_string(), *ip, &cluster_id, *expected));
+            assert_eq!(answer.unwrap(), Some(id == expected));
+        }
+    }
 }
 
 #[test]
@@ -356,7 +387,7 @@ fn serve(answer: impl Fn(TcpStream) -> Option<()> + Copy + Send + 'static) -> So
 }
 
 /// An old broker with a full disk and a failed one. If it names a controller, it has a quorum that never answers.
-fn sick_broker(mut stream: TcpStream, controller_id: i32) -> Option<()> {
+fn sick_broker(stream: TcpStream, controller_id: i32) -> Option<()> {
     let apis = [
         (ApiKey::FETCH, 8),
         (ApiKey::METADATA, 7),
@@ -391,6 +422,37 @@ fn sick_broker(mut stream: TcpStream, controller_id: i32) -> Option<()> {
         DescribeLogDirsResult { error_code: ErrorCode::KAFKA_STORAGE_ERROR, ..disk("/b") },
     ];
     let disks = DescribeLogDirsResponse { results, ..Default::default() };
+    answer_all(stream, |out, api, id, version| match api {
+        ApiKey::API_VERSIONS => encode_response(out, id, version, &versions).unwrap(),
+        ApiKey::METADATA => encode_response(out, id, version, &metadata).unwrap(),
+        ApiKey::DESCRIBE_LOG_DIRS => encode_response(out, id, version, &disks).unwrap(),
+        _ => {}
+    })
+}
+
+/// The address of broker 1. Every third connection that asks for that broker reaches another one of its cluster.
+fn balanced_broker(stream: TcpStream) -> Option<()> {
+    static QUESTIONS: AtomicUsize = AtomicUsize::new(0);
+    let api = |(api_key, max_version)| ApiVersion { api_key, max_version, ..Default::default() };
+    let api_keys = [(ApiKey::METADATA, 7), (ApiKey::API_VERSIONS, 5)].map(api).into();
+    let versions = ApiVersionsResponse { api_keys, ..Default::default() };
+    let refusal = ApiVersionsResponse { error_code: ErrorCode::REBOOTSTRAP_REQUIRED, ..Default::default() };
+    let port = stream.local_addr().ok()?.port().into();
+    let broker = MetadataResponseBroker { node_id: 1, host: "127.0.0.1".into(), port, ..Default::default() };
+    let metadata =
+        MetadataResponse { brokers: vec![broker], cluster_id: Some("shop".into()), ..Default::default() };
+    answer_all(stream, |out, api, id, version| match api {
+        ApiKey::API_VERSIONS if version == 5 && QUESTIONS.fetch_add(1, Ordering::Relaxed) % 3 == 2 => {
+            encode_response(out, id, version, &refusal).unwrap()
+        }
+        ApiKey::API_VERSIONS => encode_response(out, id, version, &versions).unwrap(),
+        ApiKey::METADATA => encode_response(out, id, version, &metadata).unwrap(),
+        _ => {}
+    })
+}
+
+/// `encode` gets the API, the correlation id and the version of each request.
+fn answer_all(mut stream: TcpStream, encode: impl Fn(&mut Encoder, ApiKey, i32, i16)) -> Option<()> {
     loop {
         let mut length = [0; 4];
         stream.read_exact(&mut length).ok()?;
@@ -398,14 +460,7 @@ fn sick_broker(mut stream: TcpStream, controller_id: i32) -> Option<()> {
         (&stream).take(u32::from_be_bytes(length).into()).read_to_end(&mut frame).ok()?;
         let header = RequestFrame::decode(&frame.into()).ok()?.header;
         let out = &mut Encoder::new();
-        let id = header.correlation_id;
-        let version = header.api_version;
-        match header.api_key {
-            ApiKey::API_VERSIONS => encode_response(out, id, version, &versions).unwrap(),
-            ApiKey::METADATA => encode_response(out, id, version, &metadata).unwrap(),
-            ApiKey::DESCRIBE_LOG_DIRS => encode_response(out, id, version, &disks).unwrap(),
-            _ => {}
-        }
+        encode(out, header.api_key, header.correlation_id, header.api_version);
         for piece in out.finish() {
             let Piece::Bytes(bytes) = piece else { return None };
             stream.write_all(&bytes).ok()?;

@@ -427,7 +427,7 @@ fn special_topics_come_back_into_another_broker_and_the_bucket_stays_unchanged()
         &format!(
             "objects() {{ find bucket -type f | sort | xargs cksum; }}; objects > objects
             for topic in {topics}; do
-                ottla storage undelete bucket $topic | cut -d ' ' -f 1-3
+                [ $topic = view ] || ottla storage undelete bucket $topic | cut -d ' ' -f 1-3
                 ottla consume $topic {FORMAT} | diff $topic -
                 ottla consume $topic --until end -X isolation.level=read_uncommitted | tail -n 1
             done
@@ -435,14 +435,11 @@ fn special_topics_come_back_into_another_broker_and_the_bucket_stays_unchanged()
             ottla storage undelete bucket compacted; ottla consume compacted --until end -f '%o %s\\n' | grep -v '1 b'
             ottla config get --topic compacted -o plain | grep policy | cut -f 2; objects | diff objects -"
         ),
-        "The topic is not ordered any more. Its view view can be brought back too, as a plain topic.
+        "Restored the view view.
 Restored topic ordered
 c
-The view is a plain topic now.
-Restored topic view
 c
-The topic has no schedule now. [..]
-  ottla topic alter later --set schedule.target=due
+The schedule delivers to due again. Restored waiting records: 1.
 Restored topic later
 job
 warning: this broker refuses remote.storage.enable, so all records stay on its disk
@@ -455,6 +452,62 @@ Restored topic jobs
 Restored topic compacted [..]
 2 c
 compact",
+    );
+}
+
+#[test]
+fn an_undeleted_schedule_delivers_its_waiting_and_new_records_and_no_old_one() {
+    for is_recreated in [false, true] {
+        let site = Site::new(&[]);
+        site.change(
+            "ottla topic create mails; ottla topic create later --set schedule.target=mails
+            echo old | ottla produce later; eventually 'ottla consume mails --until end | grep old'
+            seq -f %0200000g 1 | ottla produce later -k large -H deliver-after=1h
+            for key in kept cancelled; do echo a | ottla produce later -k $key -H deliver-after=2h; done
+            ottla queue cancel later --key cancelled; ottla queue waiting later -o json > before",
+        );
+        site.change("ottla topic delete later --yes");
+        if is_recreated {
+            site.change("ottla topic create later; echo between | ottla produce later");
+        }
+        site.check(
+            "ottla storage undelete bucket later --as other
+            ottla storage undelete bucket later 2>&1 | grep schedule
+            echo new | ottla produce later -q; eventually 'ottla consume mails --until end | grep new'
+            ottla queue waiting later -o json | diff before -; ottla consume mails --until end | xargs",
+            &format!(
+                "ottla: topic later would lose its schedule for mails
+  A view and a schedule come back only without --as. [..]
+The schedule delivers to mails again. Restored waiting records: 2.
+old {}new",
+                if is_recreated { "between " } else { "" }
+            ),
+        );
+    }
+}
+
+#[test]
+fn an_undeleted_ordered_topic_has_its_view_unless_the_operator_accepts_the_loss() {
+    let site = Site::new(&[]);
+    site.change(
+        "ottla topic create orders -p 2 --set order.view=all
+        for value in 1 2 3; do echo $value | ottla produce orders -p $((value % 2)); done
+        ottla consume all --group audit -n 1",
+    );
+    site.change("ottla topic delete orders --yes");
+    site.check(
+        "ottla storage undelete bucket orders --as plain
+        ottla storage undelete bucket orders --as plain --accept-loss
+        ottla storage undelete bucket orders
+        echo 4 | ottla produce orders -p 0 -q; ottla consume all --group audit -n 3 -q",
+        "ottla: topic orders would lose its view all
+  [..] add --accept-loss.
+Restored topic plain as of [..]: partitions 2, offsets 3, groups 0.
+Restored the view all.
+Restored topic orders as of [..]: partitions 2, offsets 3, groups 0.
+2
+3
+4",
     );
 }
 

@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path};
 
+use ottla_testing::Proxy;
 use ottla_testing_internal::{Authority, Signal, eventually, servers::PostgresServer};
 
 use super::site::Site;
@@ -39,6 +40,52 @@ fn a_bucket_that_overlaps_the_backup_is_refused_before_any_request() {
         assert_eq!(output.status.code(), Some(4));
         expect_all(&String::from_utf8(output.stderr).unwrap(), &["overlaps the backup", proposal]);
     }
+}
+
+/// The report of a dry run. The database refuses connections, which is one more problem.
+fn report_without_stores(dir: &Path, more: &[&str]) -> String {
+    let mut import = binary();
+    import.args(["cluster", "import", "ottla-data", "--dry-run", "--cluster=postgres://me@127.0.0.1:1/db"]);
+    import.args(more).current_dir(dir);
+    String::from_utf8(import.output().unwrap().stderr).unwrap()
+}
+
+#[test]
+fn an_advertised_address_must_lead_to_the_old_broker() {
+    let keys = dir();
+    let keystore = keys.path().join("broker.pem");
+    fs::write(&keystore, Authority::new().sign("broker")).unwrap();
+    let keystore = format!("--set=ssl.keystore.location={}", text(&keystore));
+    let dirs = [dir(), dir()];
+    let flags = ["--listen=SSL://127.0.0.1:0", NO_HTTP, &keystore];
+    let [old, other] = dirs.each_ref().map(|dir| Ottla::start_on(dir.path(), &flags));
+    let proxy = Proxy::to(old.addresses[0]);
+    let listen = format!("--set=listen=SSL://{}", old.addresses[0]);
+    let advertise = format!("--set=advertise={}", proxy.address());
+    let report = || report_without_stores(dirs[0].path(), &[&listen, &advertise, &keystore]);
+
+    let good = report();
+    assert!(good.contains("listeners") && !good.contains("leads to"), "{good}");
+    proxy.set_server(other.addresses[0]);
+    expect_all(&report(), &["leads to another broker", "--set advertise=SSL://HOST:"]);
+    proxy.refuse();
+    expect_all(&report(), &["cannot verify that"]);
+}
+
+#[test]
+fn the_shared_address_of_a_failover_must_be_replaced() {
+    let dir = dir();
+    let backup = format!("'bucket.url' = 'file://{}'\n'bucket.failover' = true", text(dir.path()));
+    let check = |advertised: &str, more: &[&str]| {
+        let file = format!("listen = '127.0.0.1:1'\nadvertise = '{advertised}'\n{backup}\n");
+        fs::write(dir.path().join("old.toml"), file).unwrap();
+        let report = report_without_stores(dir.path(), &[&["--config=old.toml"], more].concat());
+        expect_all(&report, &["listeners"]);
+        report.contains("is no address of this machine")
+    };
+    assert!(check("127.0.0.1:2", &[]));
+    assert!(!check("127.0.0.1:2", &["--set=advertise=127.0.0.1:3"]));
+    assert!(!check("127.0.0.1:1", &[]));
 }
 
 #[test]

@@ -50,7 +50,9 @@ impl Site<'_> {
 
     /// Takes over a copy of the store.
     pub fn take_over(&self, store: &SimBucket, cut: CutId) -> Host {
-        self.open(store.snapshot(), &CopyOptions::default(), Some(restore_options(cut)))
+        // No broker runs on the copy.
+        let copy = CopyOptions { waits_for_clones: false, ..CopyOptions::default() };
+        self.open(store.snapshot(), &copy, Some(restore_options(cut)))
     }
 
     /// Takes over, or makes an independent copy. The two ways take turns.

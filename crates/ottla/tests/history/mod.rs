@@ -19,5 +19,6 @@ mod queues;
 mod requests;
 mod run;
 mod simulated;
+mod takeovers;
 mod under_load;
 mod workload;

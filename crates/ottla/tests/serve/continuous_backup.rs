@@ -1,10 +1,14 @@
 //! The commands of `docs/run/backup.md`, with a folder as the bucket.
 
-use std::fs;
+use std::{
+    fs,
+    sync::atomic::{AtomicUsize, Ordering::SeqCst},
+    thread,
+};
 
 use ottla_testing_internal::eventually;
 use rustix::process::Signal;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{
     check_refused,
@@ -94,7 +98,10 @@ fn only_a_restore_takes_over_and_the_replaced_broker_stops() {
 
     // The refused start has left nothing that hinders the restore.
     let restore = || Ottla::start(site.shell.dir.path(), &["--bucket", &site.url, "--restore"]);
+    // A restore waits while the owner answers.
+    old.broker.signal(Signal::STOP);
     let new = restore();
+    old.broker.signal(Signal::CONT);
     site.check_orders(&new);
     assert_eq!(old.broker.exit_code(), Some(5));
     assert!(!new.stop_and_read().contains("has done nothing"));
@@ -139,13 +146,81 @@ fn a_restore_has_each_confirmed_revocation_of_access() {
 }
 
 #[test]
+fn an_undelete_has_each_record_that_a_busy_topic_has_acknowledged() {
+    let site = Site::new();
+    let web = site.serve(&[]);
+    site.run(&web.broker, "ottla topic create orders");
+    wait_for_copy(&web);
+    let (agent, url) = (&web.agent, format!("{}/api/v1/topics/orders/records", web.url));
+    let next = AtomicUsize::new(0);
+    let produce = || {
+        let is_stored = |number: &usize| {
+            let body = json!({ "records": [{ "value": number.to_string() }] }).to_string();
+            agent.post(&url).content_type("application/json").send(body).unwrap().status() == 200
+        };
+        Vec::from_iter((0..10_000).map(|_| next.fetch_add(1, SeqCst)).take_while(is_stored))
+    };
+    let acknowledged = thread::scope(|scope| {
+        let producers = [(); 4].map(|()| scope.spawn(produce));
+        assert!(eventually(|| next.load(SeqCst) > 40));
+        assert_eq!(web.call("DELETE", "/api/v1/topics/orders", &Value::Null), (200, json!({})));
+        producers.map(|it| it.join().unwrap()).concat()
+    });
+    wait_for_copy(&web);
+    site.run(&web.broker, "ottla storage undelete bucket orders");
+    let restored = site.run(&web.broker, "ottla consume orders --until end");
+    let restored = Vec::from_iter(restored.lines().map(|it| it.parse::<usize>().unwrap()));
+    assert_eq!(Vec::from_iter(acknowledged.into_iter().filter(|it| !restored.contains(it))), [0usize; 0]);
+}
+
+#[test]
+fn while_the_backup_fails_a_deletion_needs_consent_and_a_revocation_warns() {
+    const ORDERS: &str = "/api/v1/topics/orders";
+    const LACKS: &str = "an undelete would lack the newest records";
+    const UNDOES: &str = "would give revoked access back";
+    let site = Site::new();
+    let web = site.with_orders();
+    site.run(&web.broker, "ottla topic create prices; echo the-secret | ottla user add shop");
+    wait_for_copy(&web);
+    site.run(
+        &web.broker,
+        "mv bucket/.ottla-uploads away; echo 3 | ottla produce prices; echo pie | ottla produce orders",
+    );
+
+    for path in [ORDERS, "/api/v1/topics/orders/records"] {
+        let (status, answer) = web.call("DELETE", path, &Value::Null);
+        assert_eq!(status, 409, "{answer}");
+        check_has(&answer.to_string(), &[LACKS]);
+    }
+    let refused = site.run(&web.broker, "ottla topic delete orders </dev/null 2>&1 || echo refused $?");
+    check_has(&refused, &[LACKS, "refused 6"]);
+    let script = "echo jam | ottla produce orders -q; ottla consume orders --until end";
+    assert_eq!(site.run(&web.broker, script), "tea\ncake\npie\njam\n");
+
+    let plan = web.get("/api/v1/topics/orders/deletion");
+    check_has(&plan["warnings"].to_string(), &[LACKS]);
+    assert_eq!(web.call("DELETE", ORDERS, &json!({ "confirm": plan["confirm"] })), (200, json!({})));
+    check_has(&site.run(&web.broker, "ottla topic delete prices --yes 2>&1"), &[LACKS, "Deleted"]);
+
+    let (status, answer) = web.call("PATCH", "/api/v1/users/shop", &json!({ "password": "another-secret" }));
+    assert_eq!(status, 200, "{answer}");
+    check_has(&answer["backup_warning"].to_string(), &[UNDOES]);
+    for revocation in ["echo a-third-secret | ottla user add shop --yes", "ottla user remove shop --yes"] {
+        check_has(&site.run(&web.broker, &format!("{revocation} 2>&1")), &[UNDOES]);
+    }
+    assert_eq!(web.get("/api/v1/users")["total"], 0);
+}
+
+#[test]
 fn a_broker_that_stops_by_itself_sends_an_alert() {
     let site = Site::new();
     let receiver = Receiver::start();
     let [url, heartbeat] = receiver.settings();
     let old = site.serve(&["--set", &url, "--set", &heartbeat]);
     wait_for_copy(&old);
+    old.broker.signal(Signal::STOP);
     let _new = Ottla::start(site.shell.dir.path(), &["--bucket", &site.url, "--restore"]);
+    old.broker.signal(Signal::CONT);
     assert_eq!(old.broker.exit_code(), Some(5));
     let messages = receiver.take();
     let mut last_alerts = messages.last().expect("the broker sent no message").split(", ");
@@ -256,6 +331,8 @@ fn a_planned_move_causes_a_note_and_a_takeover_a_warning() {
     assert!(text.contains("every change up to") && !text.contains("data-restored"), "{text}");
     let metrics = moved.request("GET", "/metrics", &[], &[]).body_mut().read_to_string().unwrap();
     check_has(&metrics, &[r#"ottla_condition_cases{code="data-moved"} 1"#]);
+    wait_for_copy(&moved);
+    moved.broker.kill();
     let text = findings(&site.serve(&["--restore"]));
     assert!(text.contains("data-restored") && !text.contains("every change up to"), "{text}");
 }

@@ -220,7 +220,7 @@ fn after_a_restore_members_join_again_and_cannot_commit_their_old_positions() {
     let before = SystemClock::new().wall();
     run(
         dir,
-        "cp -a ottla-data snapshot; cp -a ottla-data in-place
+        "cp -a ottla-data snapshot; cp -a ottla-data in-place; cp -a ottla-data moved
          $ottla storage restore snapshot --data from-snapshot
          $ottla storage restore backup --data from-backup
          $ottla storage restore bucket --data from-bucket",
@@ -243,6 +243,7 @@ fn after_a_restore_members_join_again_and_cannot_commit_their_old_positions() {
         &["--data=from-bucket"],
         &["--data=backup"],
         &["--data=in-place", "--from-snapshot"],
+        &["--data=snapshot"],
         &["--data=taken-over", "--restore", &bucket],
     ] {
         let broker = Ottla::start(dir, args);
@@ -261,7 +262,8 @@ fn after_a_restore_members_join_again_and_cannot_commit_their_old_positions() {
         }
     }
 
-    // A mere restart keeps the members.
-    let broker = Ottla::start(dir, &["--data=snapshot"]);
+    // A mere restart keeps the members. Without this file, the copy counts as moved.
+    fs::remove_file(dir.join("moved/running")).unwrap();
+    let broker = Ottla::start(dir, &["--data=moved"]);
     members.iter().for_each(|member| assert_eq!(member.heartbeat(&mut broker.client()), ErrorCode::NONE));
 }

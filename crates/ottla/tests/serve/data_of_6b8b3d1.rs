@@ -6,7 +6,7 @@
 //! |---|---|
 //! | all but the spool | the interests of the groups |
 //! | `6b8b3d1` | the file `running` of the killed broker. Unpacking gives it another birth time, so the directory counts as a snapshot |
-//! | `6b8b3d1`, `6b8b3d1-tiered` | the mirror was killed, so its commit says that it runs. A restore then leaves no gap in `mirrored` |
+//! | `6b8b3d1`, `6b8b3d1-tiered` | the mirror was killed, so its commit says that it runs. That commit shows a restore that `mirrored` is a mirror's target |
 //!
 //! `state_of_6b8b3d1` opens the archives with positions, notes, routes and encrypted buckets.
 

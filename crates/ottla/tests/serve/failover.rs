@@ -7,13 +7,14 @@ use std::{
     process::Stdio,
 };
 
-use ottla_testing_internal::{Process, eventually};
+use ottla_storage::gaps::SKIPPED_OFFSETS;
+use ottla_testing_internal::{Process, TestClient, eventually};
 use rustix::process::Signal;
 use tempfile::TempDir;
 use ureq::Agent;
 
 use super::{
-    check_refused,
+    check_refused, end_offset,
     process::{Ottla, command, dir},
 };
 use crate::{alert_receiver::Receiver, cli::shell::Shell, http::web::Web};
@@ -66,11 +67,40 @@ fn a_waiting_machine_has_no_port_and_ends_at_a_signal() {
 }
 
 #[test]
-fn a_replacement_has_the_records_and_sends_their_age() {
+fn a_replacement_has_every_acknowledged_record_and_leaves_no_gap() {
     let (_folder, url) = bucket();
     let receiver = Receiver::start();
     let [alerts, _] = receiver.settings();
-    let args = ["--bucket", &url, "--failover", "--set=bucket.interval.ms=100", "--set", &alerts];
+    let args = ["--bucket", &url, "--failover", "--set", &alerts];
+    let old = Web::start(&args);
+    shell(&old.broker).run("ottla topic create orders; echo tea | ottla produce orders");
+    old.broker.kill();
+    let new = Web::start(&args);
+    let script = "echo cake | ottla produce orders; ottla consume orders --until end";
+    shell(&new.broker).check(script, "Wrote 1 record to orders.\ntea\ncake\n");
+    assert_eq!(end_offset(&mut TestClient::connect(new.broker.addresses[0]), "orders"), 2);
+    let is_complete = || {
+        receiver.log.lock().unwrap().last_text.contains("every change that the old broker has acknowledged")
+    };
+    assert!(eventually(is_complete), "{:?}", receiver.take());
+    let args = [&args[..3], &["--listen=127.0.0.1:0", "--set=http.listen=off"]].concat();
+    check_refused(old.dir.path(), &args, 4, &["another broker has taken over"]);
+}
+
+#[test]
+fn with_fsync_a_replacement_leaves_a_gap_and_sends_the_age_of_its_records() {
+    let (_folder, url) = bucket();
+    let receiver = Receiver::start();
+    let [alerts, _] = receiver.settings();
+    let args = [
+        "--bucket",
+        &url,
+        "--failover",
+        "--set=durability=fsync",
+        "--set=bucket.interval.ms=100",
+        "--set",
+        &alerts,
+    ];
     let old = Web::start(&args);
     shell(&old.broker).run("ottla topic create orders; echo tea | ottla produce orders");
     assert!(eventually(|| old.get("/api/v1/findings")["backup"]["lag_ms"] == 0));
@@ -80,8 +110,7 @@ fn a_replacement_has_the_records_and_sends_their_age() {
     shell(&new.broker).check(script, "Wrote 1 record to orders.\ntea\ncake\n");
     let has_age = || receiver.log.lock().unwrap().last_text.contains("old at the restore");
     assert!(eventually(has_age), "{:?}", receiver.take());
-    let args = [&args[..3], &["--listen=127.0.0.1:0", "--set=http.listen=off"]].concat();
-    check_refused(old.dir.path(), &args, 4, &["another broker has taken over"]);
+    assert!(end_offset(&mut TestClient::connect(new.broker.addresses[0]), "orders") >= 2 + SKIPPED_OFFSETS);
 }
 
 #[test]
@@ -104,6 +133,21 @@ fn an_empty_mount_point_is_no_new_bucket_and_causes_an_alert() {
 
     fs::create_dir(folder.path().join("claims")).unwrap();
     assert!(eventually(|| not_ready(address).contains("until no other broker can have a lease")));
+}
+
+#[test]
+fn a_machine_that_exits_in_an_emptied_bucket_sends_one_alert() {
+    let (folder, url) = bucket();
+    // Only the heartbeat of a broker is left.
+    fs::remove_file(folder.path().join("first-boot")).unwrap();
+    let machine = dir();
+    let receiver = Receiver::start();
+    let [alerts, _] = receiver.settings();
+    let args =
+        ["--failover", "--bucket", &url, "--listen=127.0.0.1:0", "--set=http.listen=off", "--set", &alerts];
+    (0..2).for_each(|_| check_refused(machine.path(), &args, 4, &[]));
+    let messages = receiver.take();
+    assert!(matches!(&messages[..], [one] if one.contains("begun broker-stopped")), "{messages:?}");
 }
 
 #[test]

@@ -1,23 +1,30 @@
-//! When the broker renews the certificate of `ottla init`, and when it must not.
+//! When the broker renews the certificate of `ottla init`, and when it must not. The certificate names each advertised host.
 
 use std::{fs, os::unix::fs::MetadataExt, time::Duration};
 
+use ottla_outbound::UnixTime;
 use ottla_server::{
     authority::{Authority, BROKER_FILE, CERTIFICATE_FILE, KEY_FILE, NAMES_FILE},
     renewal::renew_if_due,
 };
 use tempfile::TempDir;
 
+use super::process::{Ottla, binary, command};
+
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const CREATED: Duration = Duration::from_secs(1_700_000_000);
 
 fn directory() -> TempDir {
+    directory_of(CREATED)
+}
+
+fn directory_of(created: Duration) -> TempDir {
     let dir = tempfile::tempdir().unwrap();
-    let authority = Authority::generate(CREATED).unwrap();
+    let authority = Authority::generate(created).unwrap();
     for (name, text) in [
         (CERTIFICATE_FILE, authority.certificate_pem().into()),
         (KEY_FILE, authority.key_pem()),
-        (BROKER_FILE, authority.issue(&["a.example".into(), "::1".into()], CREATED).unwrap()),
+        (BROKER_FILE, authority.issue(&["a.example".into(), "::1".into()], created).unwrap()),
         (NAMES_FILE, "# Names\na.example\n::1\n".into()),
     ] {
         fs::write(dir.path().join(name), text).unwrap();
@@ -68,6 +75,32 @@ fn a_new_name_gets_into_the_certificate() {
     check(&dir, CREATED, Err("names.txt:1: \"a.example:9092\" is neither a host name nor an IP address"));
     write("# nothing");
     check(&dir, CREATED, Err("names.txt has no names"));
+}
+
+#[test]
+fn a_start_adds_the_advertised_host_or_fails_and_says_why() {
+    let dir = directory_of(Duration::from_secs(UnixTime::now().as_secs()));
+    let path = |name: &str| dir.path().join(name);
+    let flags =
+        ["--listen=SSL://127.0.0.1:0", "--set=http.listen=off", "--set=ssl.keystore.location=./broker.pem"];
+    // Without `advertise`, the broker advertises the address on which it listens.
+    let broker = Ottla::start_on(dir.path(), &flags);
+    let mut list = binary();
+    list.args(["topic", "list", "--timeout=60s", "-Xsecurity.protocol=SSL", "-Xssl.ca.location=ca.crt"]);
+    list.args(["-b", &broker.addresses[0].to_string()]).current_dir(&dir);
+    let output = list.output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    broker.kill();
+
+    for (lost, cause) in [(KEY_FILE, "ca.key: No such file"), (NAMES_FILE, "beside a names.txt")] {
+        fs::remove_file(path(lost)).unwrap();
+        // A certificate has no final dot.
+        let status = command(dir.path(), &flags).arg("--advertise=b.example.:9092").status().unwrap();
+        assert_eq!(status.code(), Some(2));
+        let log = fs::read_to_string(path("log")).unwrap();
+        let refusal = log.lines().rfind(|line| line.contains("lacks b.example")).unwrap();
+        assert!(refusal.contains(cause) && refusal.contains("Copy the whole tls/"), "{log}");
+    }
 }
 
 #[test]

@@ -222,25 +222,73 @@ fn a_search_for_the_newest_records_reads_few_before_the_gap() {
 }
 
 #[test]
-fn only_a_running_mirror_keeps_a_restored_target_without_a_gap() {
+fn the_copy_of_a_stopped_broker_repeats_no_offset_when_it_is_put_back() {
     let shell = Shell::new("127.0.0.1:1");
-    let source = Ottla::start(shell.dir.path(), &["--data=source"]);
+    let dir = shell.dir.path();
+    for (script, after) in [
+        ("ottla topic create t; echo old | ottla produce t", "cp -a ottla-data saved"),
+        ("echo lost | ottla produce t", "rm -r ottla-data; mv saved ottla-data"),
+    ] {
+        let broker = Ottla::start(dir, &[]);
+        assert!(
+            !run(&shell, &broker, &format!("{script}; ottla doctor -o json || true"))
+                .contains("data-restored")
+        );
+        broker.stop(Signal::TERM);
+        shell.check(after, "");
+    }
+    let broker = Ottla::start(dir, &[]);
+    let end = end_offset(&mut broker.client(), "t");
+    assert!(end > SKIPPED_OFFSETS, "{end}");
+    check_produced(&mut broker.client(), "t", &["new"], end);
+}
+
+#[test]
+fn an_undeleted_topic_is_no_target_of_a_mirror_and_gets_its_gap_at_once() {
+    let shell = Shell::new("127.0.0.1:1");
+    let dir = shell.dir.path();
+    fs::create_dir(dir.join("bucket")).unwrap();
+    let bucket = format!("--bucket=file://{}", dir.join("bucket").display());
+    let original = Ottla::start(dir, &[&bucket, "--set=bucket.interval.ms=100"]);
+    let script = "eventually 'ls bucket/bases/*'; ottla topic create t; echo old | ottla produce t; ottla topic delete t --yes
+        eventually 'ottla storage undelete file://$PWD/bucket t'; ottla storage backup backup";
+    run(&shell, &original, script);
+    original.kill();
+    let restored = Ottla::start(dir, &["--data=backup"]);
+    assert!(end_offset(&mut restored.client(), "t") > SKIPPED_OFFSETS);
+}
+
+#[test]
+fn a_restored_target_of_a_mirror_gets_its_gap_before_the_first_record_of_a_producer() {
+    let shell = Shell::new("127.0.0.1:1");
+    let dir = shell.dir.path();
+    let source = Ottla::start(dir, &["--data=source"]);
     run(
         &shell,
         &source,
         "for topic in moved t; do ottla topic create $topic; echo old | ottla produce $topic; done",
     );
-    let mirror = format!("ottla mirror run --from {} --to $OTTLA_BOOTSTRAP", source.addresses[0]);
-    // The backup follows this script in the same shell.
+    let mirror =
+        format!("ottla mirror run --from {} --to $OTTLA_BOOTSTRAP --until-equal", source.addresses[0]);
+    // Without the mirror's commits, only the topic can tell that it is a target. A change of its settings keeps that.
     let script = format!(
-        "{mirror} --topics moved --until-equal
-        {mirror} --topics t >mirror.log 2>&1 & trap \"kill $!\" EXIT; eventually 'grep equal mirror.log'"
+        "{mirror}; echo own | ottla produce moved; ottla group delete ottla-mirror --yes
+        ottla config set --topic t segment.ms=7777777"
     );
     let target = restored(&shell, &script);
     assert!(end_offset(&mut target.client(), "moved") > SKIPPED_OFFSETS);
     run(&shell, &source, "echo new | ottla produce t");
-    run(&shell, &target, &format!("{mirror} --topics t --until-equal"));
+    run(&shell, &target, &format!("{mirror} --topics t"));
     assert_eq!(end_offset(&mut target.client(), "t"), 2);
+
+    target.kill();
+    let target = Ottla::start(dir, &["--data=backup"]);
+    assert_eq!(end_offset(&mut target.client(), "t"), 2);
+    run(&shell, &target, "echo own | ottla produce t");
+    let end = end_offset(&mut target.client(), "t");
+    assert!(end > SKIPPED_OFFSETS, "{end}");
+    check_produced(&mut target.client(), "t", &["last"], end);
+    assert_eq!(run(&shell, &target, "ottla consume t --until end"), "old\nnew\nown\nlast\n");
 }
 
 #[test]

@@ -64,7 +64,7 @@ fn add(client: &mut TestClient, topic: &'static str, producer: ProducerInstance)
 }
 
 #[test]
-fn only_the_copy_of_a_running_broker_counts_as_restored() {
+fn a_copy_counts_as_restored_and_a_renamed_directory_does_not() {
     let dir = dir();
     let dir = dir.path();
     let (broker, mut client, producer) = bank(dir);
@@ -73,15 +73,18 @@ fn only_the_copy_of_a_running_broker_counts_as_restored() {
     snapshot(dir, "copy");
     Ottla::start(dir, &[]).stop(Signal::TERM);
     snapshot(dir, "stopped");
+    disk_snapshot(dir, "moved");
     Ottla::start(dir, &[]).kill();
     fs::rename(dir.join("ottla-data"), dir.join("crashed")).unwrap();
 
-    let (broker, mut client) = start(dir, "copy");
-    assert_eq!(commit(&mut client, producer), ErrorCode::PRODUCER_FENCED);
-    assert!(end_offset(&mut client, "debits") > SKIPPED_OFFSETS);
-    assert!(broker.stop_and_read().contains("it counts as restored"));
-    assert!(!Ottla::start(dir, &["--data=copy"]).stop_and_read().contains("it counts as restored"));
-    for data in ["stopped", "crashed"] {
+    for data in ["copy", "stopped"] {
+        let (broker, mut client) = start(dir, data);
+        assert_eq!(commit(&mut client, producer), ErrorCode::PRODUCER_FENCED, "{data}");
+        assert!(end_offset(&mut client, "debits") > SKIPPED_OFFSETS, "{data}");
+        assert!(broker.stop_and_read().contains("it counts as restored"), "{data}");
+        assert!(!Ottla::start(dir, &["--data", data]).stop_and_read().contains("it counts as restored"));
+    }
+    for data in ["moved", "crashed"] {
         let (_broker, mut client) = start(dir, data);
         assert_eq!(
             [send(&mut client, "debits", producer, 1), commit(&mut client, producer)],
@@ -217,7 +220,7 @@ fn a_snapshot_gives_out_no_schema_id_of_its_original() {
     let mut ids = vec![register(&web, "tip"), register(&web, "fee")];
     assert_eq!(ids, [1, 2]);
     web.broker.stop(Signal::TERM);
-    snapshot(dir, "stopped");
+    disk_snapshot(dir, "stopped");
     // This is what a snapshot from before the first schema looks like.
     open("without-schemas").broker.kill();
     for data in ["ottla-data", "stopped", "without-schemas"] {

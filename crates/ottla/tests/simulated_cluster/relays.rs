@@ -1,6 +1,7 @@
 //! The requests of a client that takes a broker of its zone for the leader.
 
 use bytes::Bytes;
+use ottla_engine::records::Origin;
 use ottla_protocol::{
     ErrorCode, KEEP_OFFSETS, Records,
     messages::{
@@ -12,11 +13,15 @@ use ottla_protocol::{
 };
 use ottla_records::{BatchBuilder, Batches, NewRecord, Offset, TimestampMs, copied::gap};
 use ottla_simulator::simulate;
+use ottla_storage::{
+    gaps::{SKIPPED_OFFSETS, gaps_of},
+    mirroring::MirrorState,
+};
 use ottla_testing_internal::TestClient;
 
 use super::{
     followers::{start, zone},
-    site::{Member, Site},
+    site::{Member, Site, until},
 };
 
 /// Runs a test with the leader of `orders`, and a broker in another zone.
@@ -46,6 +51,43 @@ fn copy(mut client: TestClient, batches: &[Bytes]) -> Result<i64, ErrorCode> {
     request.unknown_tagged_fields.insert(KEEP_OFFSETS, Bytes::new());
     let answer = client.call(12, &request).responses.remove(0).partition_responses.remove(0);
     if answer.error_code.is_none() { Ok(answer.base_offset) } else { Err(answer.error_code) }
+}
+
+#[test]
+fn a_write_on_any_broker_gives_a_restored_target_of_a_mirror_its_gap() {
+    simulate(1, |_| {
+        let site = Site::new();
+        let [leader, relay] = &start(&site, "cluster.zone.client.ids=true");
+        let orders = |member: &Member| member.kafka.broker().topics().named("orders").cloned().unwrap();
+        let await_state = |state: MirrorState| {
+            until(|| [leader, relay].into_iter().all(|it| orders(it).given.mirror_state() == state));
+        };
+        assert_eq!(copy(leader.kafka.client(), &[batch_at(0, 1)]), Ok(0));
+        await_state(MirrorState::Target);
+
+        // This gap takes several batches.
+        let length = 5 * SKIPPED_OFFSETS;
+        let restored = MirrorState::Restored { gap: length };
+        let topic = orders(relay);
+        let settings = topic.given.clone().with_mirror_state(restored).to_stored();
+        let broker = relay.kafka.broker();
+        assert!(
+            site.runtime
+                .block_on(broker.storage().topics().set_settings(topic.id, settings, u64::MAX))
+                .unwrap()
+        );
+        await_state(restored);
+        assert_eq!(copy(leader.kafka.client(), &[batch_at(1, 1)]), Ok(1));
+
+        let topic = orders(relay);
+        let batch = batch_at(0, 1);
+        drop(site.runtime.block_on(broker.writer().prepare(&topic, 0, &batch, Origin::Producer)).unwrap());
+        await_state(MirrorState::Ended);
+        assert_eq!(orders(leader).partitions[0].bounds().high_watermark, Offset(2 + length));
+        for member in [leader, relay] {
+            assert_eq!(gaps_of(&*orders(member).partitions[0]).pass(2), 2 + length);
+        }
+    });
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The settings of a single broker's bucket, where they depend on other settings.
 
-use ottla_engine::settings::{Value, variables::name_for};
+use ottla_engine::settings::{Durability, Value, variables::name_for};
 use ottla_storage::bucket_folder;
 use ottla_text::spelling::nearest_within;
 
@@ -75,6 +75,10 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
         )
     } else if bucket.fails_over && bucket.url.is_none() {
         (FAILOVER, "a failover needs the bucket: add --bucket URL")
+    } else if config.settings.durability == Durability::Bucket && bucket.url.is_none() && !is_cluster {
+        ("durability", "acknowledging from the bucket needs a bucket: add --bucket URL")
+    } else if config.settings.durability == Durability::Bucket && bucket.is_unfenced && !bucket.fails_over {
+        ("durability", "acknowledging from the bucket needs conditional writes: remove bucket.unfenced")
     } else if bucket.fails_over && bucket.is_unfenced {
         (
             FAILOVER,

@@ -44,8 +44,8 @@ pub mod transactions;
 pub use broker::{Broker, BrokerHandle, StartError};
 pub use consumers::note_offline_deletion;
 pub use controller::{
-    Controller, OwnTopicError, TOPICS_PER_BATCH, TopicBatch, alter_topic, begin_deleting_topics,
-    delete_records,
+    Controller, OwnTopicError, TOPICS_PER_BATCH, TopicBatch, alter_topic, back_up_revocations,
+    back_up_topics, begin_deleting_topics, delete_records, revocation_warning,
 };
 pub use diagnostics::{AUDIT, LogLevel, LogLevels, Notices, quoted};
 pub use groups::OffsetsTopic;
@@ -72,7 +72,7 @@ pub use services::{Env, MemoryFor, headroom, load_note, store_note};
 use settings::names;
 pub(crate) use topics::WaitingRecords;
 pub use topics::{
-    AddPartitionsError, AlterError, Catalog, CreateError, DeleteError, LossyRestore, Refused, RefusedFor,
-    RefusedRecords, Requester, TopicOutcome, TopicRequest, Trim, TrimFailure,
+    AddPartitionsError, AlterError, Catalog, CreateError, DeleteError, LossyRestore, NoRestorePoint, Refused,
+    RefusedFor, RefusedRecords, Requester, TopicOutcome, TopicRequest, Trim, TrimFailure,
     waiting_records::cancel_scheduled_offline, without_record,
 };

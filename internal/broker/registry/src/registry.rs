@@ -3,7 +3,10 @@
 use std::{
     fmt,
     ops::Bound,
-    sync::{Arc, atomic::AtomicUsize},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, AtomicUsize, Ordering},
+    },
     time::Duration,
 };
 
@@ -40,6 +43,8 @@ pub struct Registry {
     storage: Arc<dyn Storage>,
     time: Arc<TimeJudge>,
     index: RwLock<Index>,
+    /// With `durability = "bucket"`, the bucket has this revision.
+    copied_revision: AtomicU64,
     index_bytes_max: usize,
     pub(crate) list_bytes_max: usize,
     texts: Cache<Schema>,
@@ -77,6 +82,7 @@ impl Registry {
             storage,
             time,
             index: RwLock::default(),
+            copied_revision: AtomicU64::new(0),
             index_bytes_max: plan.index,
             list_bytes_max: plan.list,
             texts: Cache::new(plan.texts),
@@ -105,10 +111,24 @@ impl Registry {
             registry.read_rows(&fresh).await?;
             let mut fresh = fresh.into_inner();
             fresh.skipped_id = taken_schema_id_at_start(fresh.highest_id, registry.time.now_for_numbers());
+            // A broker that waits for its bucket has done so at its start too.
+            registry.copied_revision.store(fresh.revision, Ordering::SeqCst);
             std::mem::swap(&mut *registry.index.write(), &mut fresh);
             *built_in = Some(incarnation);
             Ok(())
         })
+    }
+
+    /// Waits [until a restore would have](Storage::wait_until_durable) all changes of the registry. A lookup or a repeated registration
+    /// may show one that an earlier request has made.
+    pub(crate) async fn wait_until_durable(&self) -> Result<(), Error> {
+        let revision = self.index().revision;
+        if self.copied_revision.load(Ordering::SeqCst) < revision {
+            let upload = self.storage.wait_until_durable();
+            upload.await.map_err(|error| Code::Unavailable.because(error.for_client()))?;
+            self.copied_revision.fetch_max(revision, Ordering::SeqCst);
+        }
+        Ok(())
     }
 
     /// Lets the ids continue without a gap, because the data is new. Call it after the first [`follow`](Self::follow).

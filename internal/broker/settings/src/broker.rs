@@ -206,6 +206,8 @@ pub struct QuotaWindows {
 /// When a record is acknowledged.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Durability {
+    /// After a restore from the bucket would have it.
+    Bucket,
     /// After it is on disk.
     Fsync,
     /// After the operating system has it.
@@ -215,6 +217,7 @@ pub enum Durability {
 impl fmt::Display for Durability {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Bucket => f.write_str("bucket"),
             Self::Fsync => f.write_str("fsync"),
             Self::Os => f.write_str("os"),
         }
@@ -352,6 +355,11 @@ impl BrokerSettings {
         self.given.sources(name)
     }
 
+    /// Whether the start may wait for the bucket, or for another broker, for any length of time.
+    pub fn may_wait_at_start(&self) -> bool {
+        self.bucket.fails_over || self.bucket.restores || self.durability == Durability::Bucket
+    }
+
     /// The effective value of a number.
     pub(crate) fn number(&self, name: &'static str) -> i64 {
         GivenOrDefault(&self.given).number(name)
@@ -429,8 +437,10 @@ impl BrokerSettings {
             default_replication_factor: values.number("default.replication.factor"),
             delete_topics: values.boolean("delete.topic.enable"),
             disk_threads,
-            durability: match values.value("durability") {
-                Some(value) if value.to_string() == "os" => Durability::Os,
+            durability: match values.value("durability").map(|it| it.to_string()).as_deref() {
+                Some("bucket") => Durability::Bucket,
+                Some("os") => Durability::Os,
+                None if values.boolean("bucket.failover") => Durability::Bucket,
                 _ => Durability::Fsync,
             },
             failed_authentication_delay: millis("connection.failed.authentication.delay.ms"),
@@ -642,7 +652,7 @@ mod tests {
                 "16MiB",
                 "invalid value \"16MiB\" for memory.budget: must be at least 33554432 (32 MiB)",
             ),
-            ("durability", "no", "invalid value \"no\" for durability: must be one of: fsync, os"),
+            ("durability", "no", "invalid value \"no\" for durability: must be one of: bucket, fsync, os"),
             ("num.partition", "3", "unknown broker setting \"num.partition\"; did you mean num.partitions?"),
         ] {
             assert_eq!(settings.apply(name, text).unwrap_err().to_string(), message);

@@ -198,7 +198,21 @@ pub(crate) async fn run(endpoint: &Endpoint, mut request: Request) -> Answer {
         let slot = slot.ok_or_else(|| Error::unavailable("too many changes are running; try again"))?;
         request.body = holding(request.body, slot);
         // The client must learn of a change that has happened. So handlers count a long response before they make the change.
-        return dispatch(endpoint, request).await;
+        let broker = request.broker().clone();
+        let answer = dispatch(endpoint, request).await;
+        // Appends wait by themselves. The two errors can tell a client that its earlier request has succeeded.
+        let is_repeat = |error: &Error| [StatusCode::CONFLICT, StatusCode::NOT_FOUND].contains(&error.status);
+        if endpoint.kind != Kind::Produce && answer.as_ref().err().is_none_or(is_repeat) {
+            let upload = broker.env().wait_until_durable().await;
+            upload.map_err(|error| match &answer {
+                Ok(_) => Error::unavailable(error.for_client()),
+                Err(refusal) => Error::unavailable(format!(
+                    "{}; the upload to the bucket has failed too ({error})",
+                    refusal.message
+                )),
+            })?;
+        }
+        return answer;
     }
     let broker = request.broker().clone();
     let reply = dispatch(endpoint, request).await?;

@@ -12,6 +12,8 @@ use crate::{body::BodyMemory, peer::Peer, reply::Error, searches::Searches, sess
 
 /// How many changes may run at a time.
 const CHANGES_MAX: usize = 128;
+/// The same if each of them waits about 0.1 s for the bucket.
+const AWAITING_CHANGES_MAX: usize = 2048;
 
 /// The broker, and the state of the HTTP thread.
 pub(crate) struct Services {
@@ -44,6 +46,7 @@ impl Services {
         monitor: Rc<Monitor>,
     ) -> Rc<Self> {
         let searches = Searches::new(&broker);
+        let changes_max = changes_max(&broker);
         let topic_keys = TopicKeys::new(broker.env().clone(), broker.reader().clone());
         spawn_local(topic_keys.forget_idle());
         let (handle, advances) = BrokerHandle::open(broker);
@@ -62,7 +65,7 @@ impl Services {
             groups,
             passwords,
             sessions: Sessions::default(),
-            changes: Arc::new(Semaphore::new(CHANGES_MAX)),
+            changes: Arc::new(Semaphore::new(changes_max)),
             registrations: Arc::new(Semaphore::new(CHANGES_MAX)),
             searches,
             topic_keys,
@@ -90,9 +93,10 @@ impl Services {
     /// Completes when the changes and searches on other threads have ended.
     pub(crate) fn idle(&self) -> impl Future<Output = ()> + use<> {
         let changes = self.changes.clone();
+        let changes_max = changes_max(self.broker());
         let searches = self.searches.clone();
         async move {
-            let _ = changes.acquire_many(CHANGES_MAX as u32).await;
+            let _ = changes.acquire_many(changes_max as u32).await;
             searches.idle().await;
         }
     }
@@ -107,4 +111,8 @@ impl Services {
     pub(crate) fn broker(&self) -> &Arc<Broker> {
         self.handle.broker()
     }
+}
+
+fn changes_max(broker: &Broker) -> usize {
+    if broker.env().waits_for_bucket() { AWAITING_CHANGES_MAX } else { CHANGES_MAX }
 }

@@ -284,6 +284,26 @@ const LISTINGS: [ApiKey; 15] = [
 /// The memory with which such a response begins.
 const LISTING_BYTES: usize = 64 << 10;
 
+/// The APIs whose responses [wait for the bucket](ottla_storage::Storage::wait_until_durable). Appends, commits of offsets, the
+/// operator's calls and the changes of topics, ACLs and users wait by themselves. The loss of a group's members, or of an acknowledged job, only repeats work.
+pub(crate) const CHANGES: [ApiKey; 15] = [
+    ApiKey::ADD_OFFSETS_TO_TXN,
+    ApiKey::ADD_PARTITIONS_TO_TXN,
+    ApiKey::ALTER_CLIENT_QUOTAS,
+    ApiKey::ALTER_CONFIGS,
+    ApiKey::ALTER_SHARE_GROUP_OFFSETS,
+    ApiKey::CREATE_PARTITIONS,
+    ApiKey::DELETE_GROUPS,
+    ApiKey::DELETE_RECORDS,
+    ApiKey::DELETE_SHARE_GROUP_OFFSETS,
+    ApiKey::END_TXN,
+    ApiKey::INCREMENTAL_ALTER_CONFIGS,
+    ApiKey::INIT_PRODUCER_ID,
+    ApiKey::OFFSET_DELETE,
+    ApiKey::TXN_OFFSET_COMMIT,
+    ApiKey::WRITE_TXN_MARKERS,
+];
+
 /// Starts to answer a request.
 pub(crate) fn dispatch(context: &Context, request: &RequestFrame) -> Result<Reply, RequestError> {
     let key = request.header.api_key;

@@ -85,10 +85,13 @@ pub(crate) fn append(error: &AppendError) -> ErrorCode {
         AppendError::StaleProducerEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
         AppendError::DiskFull
         | AppendError::Backlog
+        | AppendError::Closed
         | AppendError::ReadOnly
         | AppendError::Unavailable
         | AppendError::Failed(_) => ErrorCode::KAFKA_STORAGE_ERROR,
-        AppendError::NotLeader | AppendError::Moved => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        AppendError::NotLeader | AppendError::Moved | AppendError::NotCopied(_) => {
+            ErrorCode::NOT_LEADER_OR_FOLLOWER
+        }
         AppendError::Misplaced { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
         AppendError::InTransaction | AppendError::NotInTransaction => ErrorCode::INVALID_TXN_STATE,
         AppendError::Deleted => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -122,7 +125,7 @@ pub(crate) fn delete(error: &DeleteError) -> ErrorCode {
     match error {
         DeleteError::Unknown => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         DeleteError::Internal | DeleteError::View(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
-        DeleteError::Protected(_) => ErrorCode::POLICY_VIOLATION,
+        DeleteError::Protected(_) | DeleteError::NoRestorePoint(_) => ErrorCode::POLICY_VIOLATION,
         DeleteError::SwitchedOff => ErrorCode::TOPIC_DELETION_DISABLED,
         DeleteError::Store(error) => store(error),
     }

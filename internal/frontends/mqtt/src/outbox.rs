@@ -377,10 +377,8 @@ impl Outbox {
             let appending = async {
                 let of_storage = |error| (RefusedFor::of_append(&error), error.to_string());
                 let (_permit, ticket) = started.map_err(of_storage)?;
-                ticket
-                    .map_err(|error| (Some(error.refused_for()), error.to_string()))?
-                    .await
-                    .map_err(of_storage)
+                let ticket = ticket.map_err(|error| (Some(error.refused_for()), error.to_string()))?;
+                broker.env().outlast_outage(ticket).await.map_err(of_storage)
             };
             match appending.await {
                 Ok(appended) => commit.finish_at(appended.base_offset..appended.base_offset.plus(records)),

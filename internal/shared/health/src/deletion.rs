@@ -16,6 +16,12 @@ pub(crate) const NAMES_SHOWN: usize = 5;
 /// The numbers of a busy topic never stand still. So a repeated question allows for this many times the growth that has caused it.
 const ALLOWANCE_FACTOR: u64 = 10;
 
+/// Ends the confirmation of a plan that [lacks a restore point](Plan::lacks_restore_point).
+const WITHOUT_BACKUP: &str = "-without-backup";
+/// The paragraph of such a plan.
+pub const NO_RESTORE_POINT: &str =
+    "The continuous backup fails or is behind, so an undelete would lack the newest records.";
+
 /// The records that a change deletes. A plan is empty if the change needs no confirmation.
 #[derive(Default)]
 pub struct Plan {
@@ -24,6 +30,8 @@ pub struct Plan {
     pub has_hidden_topics: bool,
     /// Whether some groups are unknown, or hidden from the user.
     pub lacks_groups: bool,
+    /// Whether the continuous backup lacks records of the topics, and cannot copy them now.
+    pub lacks_restore_point: bool,
     /// Further effects of the change, such as a [`cancellation`].
     pub effects: Vec<String>,
     /// How many further records its confirmation covers. `None` unless it replaces a confirmed plan with smaller numbers.
@@ -88,6 +96,10 @@ impl Plan {
         self.losses.values().any(|it| it.records() > Some(0))
     }
 
+    pub fn topics(&self) -> impl Iterator<Item = &str> {
+        self.losses.keys().map(String::as_str)
+    }
+
     pub fn concerns(&self, topic: &str) -> bool {
         self.losses.contains_key(topic)
     }
@@ -119,6 +131,7 @@ impl Plan {
         }
         all.extend(self.effects.iter().cloned());
         let remarks = [
+            (self.lacks_restore_point, NO_RESTORE_POINT),
             (self.has_hidden_topics, "Topics that you may not describe can lose records."),
             (self.lacks_groups, "Groups that are unknown or hidden from you may not have read the records."),
         ];
@@ -132,11 +145,16 @@ impl Plan {
     /// The text with which a user agrees to this plan.
     pub fn confirmation(&self) -> String {
         let [records, unread] = self.numbers().map(|it| it.saturating_add(self.allowance.unwrap_or(0)));
-        format!("{:x}-{records}-{unread}", self.subject())
+        let backup = if self.lacks_restore_point { WITHOUT_BACKUP } else { "" };
+        format!("{:x}-{records}-{unread}{backup}", self.subject())
     }
 
     /// Whether the plan deletes nothing beyond what the user has confirmed. If not, the user must see this plan.
     pub fn accept(&mut self, confirmation: &str) -> bool {
+        if self.lacks_restore_point && !accepts_missing_restore_point(confirmation) {
+            return false;
+        }
+        let confirmation = confirmation.strip_suffix(WITHOUT_BACKUP).unwrap_or(confirmation);
         let subject = format!("{:x}-", self.subject());
         let Some((records, unread)) = confirmation.strip_prefix(&subject).and_then(|it| it.split_once('-'))
         else {
@@ -227,6 +245,11 @@ impl Loss {
     }
 }
 
+/// Whether the user has agreed to a plan that [lacks a restore point](Plan::lacks_restore_point).
+pub fn accepts_missing_restore_point(confirmation: &str) -> bool {
+    confirmation.ends_with(WITHOUT_BACKUP)
+}
+
 /// Says that the deletion of a topic cancels its scheduled records. `waiting` is `None` if their number is unknown.
 pub fn cancellation(topic: &str, waiting: Option<u64>) -> Option<String> {
     let count = waiting.map_or("unknown".into(), |it| it.to_string());
@@ -306,6 +329,16 @@ mod tests {
         let unknown = Contents { topic: "orders".into(), id: "a".into(), partitions: None };
         assert!(!Plan::new(vec![Loss::of_request(&unknown)]).accept(&confirmation));
         assert!(!plan("a", 50, 45).accept("") && Plan::default().accept(""));
+    }
+
+    #[test]
+    fn only_a_plan_that_names_the_failing_backup_confirms_a_deletion_without_it() {
+        let failing = || Plan { lacks_restore_point: true, ..plan("a", 50, 45) };
+        assert_eq!(failing().paragraphs()[1], NO_RESTORE_POINT);
+        assert!(!failing().accept(&plan("a", 50, 45).confirmation()));
+        assert!(failing().accept(&failing().confirmation()));
+        assert!(plan("a", 50, 45).accept(&failing().confirmation()));
+        assert!(!plan("a", 51, 45).accept(&failing().confirmation()));
     }
 
     #[test]

@@ -91,6 +91,10 @@ pub enum OperatorCall {
     Undelete(UndeleteCall),
     /// Lists the gaps that restores have left in these topics.
     OffsetGaps(BTreeSet<String>),
+    /// Has the continuous backup copy the records of these topics, for the plan of a deletion. The answer tells whether it has them.
+    BackUpTopics(BTreeSet<String>),
+    /// Has it copy the changes that have revoked access. The answer is a warning if a restore would undo one, and otherwise null.
+    BackUpRevocations,
 }
 
 impl OperatorCall {
@@ -122,6 +126,9 @@ impl OperatorCall {
             Self::PlanLetters(id, discards) => (for_letters(*discards), ResourceKind::Group, id),
             Self::Schedule(call) => (call.operation(), ResourceKind::Topic, &call.topic),
             Self::CountLetters | Self::OffsetGaps(_) | Self::DeleteQueue(..) => return None,
+            // The caller may just have revoked its own permissions.
+            Self::BackUpRevocations => return None,
+            Self::BackUpTopics(_) => return None,
             Self::PurgeQueue(_) | Self::PlanPurge(_) | Self::PurgePlanned(..) => return None,
         })
     }
@@ -167,6 +174,16 @@ pub enum UndeleteCall {
     FinishedJobs { group: String, topic: [u8; 16], partition: i32, from: i64 },
     /// Finishes ranges of offsets. The answer tells whether the queue had space for all.
     FinishJobs { group: String, topic: [u8; 16], partition: i32, ranges: Vec<(i64, i64)> },
+    /// Lets an ordered topic or a view take copied batches, until the undelete is complete or the broker stops.
+    AllowCopies { topic: [u8; 16] },
+    /// Lists for each partition the first offset that its schedule has not read.
+    SchedulePositions { topic: [u8; 16] },
+    /// Gives partitions the offsets at which their schedule will begin.
+    BeginSchedule { topic: [u8; 16], positions: Vec<(i32, i64)> },
+    /// Reads the next [`WaitingPage`] of a schedule. The answer is null at the end.
+    WaitingPage { topic: [u8; 16], after: Option<WaitingCursor> },
+    /// Lets the records of a page wait again.
+    RestoreWaiting { topic: [u8; 16], piece: WaitingPiece },
     /// Notes that a deleted topic is restored as another. `ends` is the sum of its end offsets at the restore point. The answer is
     /// the number of later offsets.
     Complete { topic: [u8; 16], ends: u64, restored: [u8; 16] },
@@ -181,9 +198,52 @@ impl UndeleteCall {
             | Self::BeginQueue { group, .. } => Some(("prepared a group for an undelete", group.clone())),
             Self::FinishJobs { group, .. } => Some(("finished restored jobs", group.clone())),
             Self::Complete { topic, .. } => Some(("completed an undelete", TopicId(*topic).to_string())),
-            Self::Deletions(_) | Self::FinishedJobs { .. } => None,
+            Self::AllowCopies { topic } | Self::BeginSchedule { topic, .. } => {
+                Some(("prepared a topic for an undelete", TopicId(*topic).to_string()))
+            }
+            Self::RestoreWaiting { topic, piece } => {
+                piece.is_last.then(|| ("restored scheduled records", TopicId(*topic).to_string()))
+            }
+            Self::Deletions(_)
+            | Self::FinishedJobs { .. }
+            | Self::SchedulePositions { .. }
+            | Self::WaitingPage { .. } => None,
         }
     }
+}
+
+/// Waiting records of a schedule.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct WaitingPage {
+    /// The records, as ASCII that only a broker reads.
+    pub text: String,
+    /// Their number.
+    pub records: usize,
+    /// The place of the last one.
+    pub end: WaitingCursor,
+}
+
+/// The place of a record among the waiting records of a schedule.
+#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+pub struct WaitingCursor {
+    /// The index among the schedule's routes.
+    pub route: usize,
+    /// In milliseconds since 1970.
+    pub due: i64,
+    /// The record's number in the database.
+    pub number: i64,
+}
+
+/// A part of the text of a [`WaitingPage`]. A page can be larger than a call.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct WaitingPiece {
+    /// The number of earlier pages.
+    pub page: i64,
+    /// The number of bytes of the page before this piece.
+    pub at: usize,
+    pub text: String,
+    /// Whether it ends the page.
+    pub is_last: bool,
 }
 
 /// Selects MQTT sessions. The default selects all.

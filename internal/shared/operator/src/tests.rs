@@ -39,6 +39,11 @@ const CALLS: &str = r##"
 {"undelete":{"begin_queue":{"group":"g","partitions":[0],"topic":ID}}} Alter Cluster kafka-cluster
 {"undelete":{"finished_jobs":{"from":3,"group":"g","partition":0,"topic":ID}}} Alter Cluster kafka-cluster
 {"undelete":{"finish_jobs":{"group":"g","partition":0,"ranges":[[1,2]],"topic":ID}}} Alter Cluster kafka-cluster
+{"undelete":{"allow_copies":{"topic":ID}}} Alter Cluster kafka-cluster
+{"undelete":{"schedule_positions":{"topic":ID}}} Alter Cluster kafka-cluster
+{"undelete":{"begin_schedule":{"positions":[[0,3]],"topic":ID}}} Alter Cluster kafka-cluster
+{"undelete":{"waiting_page":{"after":{"due":5,"number":2,"route":0},"topic":ID}}} Alter Cluster kafka-cluster
+{"undelete":{"restore_waiting":{"piece":{"at":0,"is_last":true,"page":0,"text":"a"},"topic":ID}}} Alter Cluster kafka-cluster
 {"undelete":{"complete":{"ends":9,"restored":ID,"topic":ID}}} Alter Cluster kafka-cluster"##;
 
 #[test]

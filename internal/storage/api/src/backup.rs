@@ -1,10 +1,25 @@
-//! The status of a single broker's copy in a bucket.
+//! The status and the failures of a single broker's copy in a bucket.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use ottla_records::TimestampMs;
+use thiserror::Error;
 
 use crate::metrics::{BucketCall, BucketCalls};
+
+/// Why the bucket may lack a change. The change stays in effect, and a later upload may still copy it.
+#[derive(Clone, Debug, Eq, Error, PartialEq)]
+#[error("{0}")]
+pub struct BackupError(pub Arc<str>);
+
+impl BackupError {
+    /// The answer to a request whose change has [waited](crate::Storage::wait_until_durable) in vain.
+    pub fn for_client(&self) -> String {
+        format!(
+            "the change is in effect, but the bucket does not have it yet, so a takeover would undo it ({self})"
+        )
+    }
+}
 
 /// How far the copy in the bucket is behind, and the work for it since the broker started.
 #[derive(Clone, Debug, Default)]

@@ -2,7 +2,10 @@
 
 use std::sync::{
     Mutex, PoisonError,
-    atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed},
+    atomic::{
+        AtomicBool, AtomicI64, AtomicU32, AtomicU64,
+        Ordering::{Relaxed, SeqCst},
+    },
 };
 
 use ottla_records::Offset;
@@ -25,6 +28,8 @@ pub struct DeletionNotes {
     young: AtomicI64,
     awaited: AtomicI64,
     is_refused: AtomicBool,
+    /// How many deletions have closed the log.
+    closings: AtomicU32,
     is_protected: AtomicBool,
     has_markers: AtomicBool,
     /// The log start that the latest deletion has asked for.
@@ -85,6 +90,20 @@ impl DeletionNotes {
 
     pub fn set_refused(&self, is_refused: bool) {
         self.is_refused.store(is_refused, Relaxed);
+    }
+
+    /// Whether a deletion has closed the log to writes.
+    pub fn is_closed(&self) -> bool {
+        self.closings.load(SeqCst) > 0
+    }
+
+    /// Closes the log to writes, until a matching call of [`reopen`](Self::reopen).
+    pub fn close(&self) {
+        self.closings.fetch_add(1, SeqCst);
+    }
+
+    pub fn reopen(&self) {
+        self.closings.fetch_sub(1, SeqCst);
     }
 
     /// Whether the topic is protected against deletion, or has no retention. The disk limit takes its records last, and the broker

@@ -22,7 +22,7 @@ pub const EMPTY_OFFSETS_MAX: i64 = i32::MAX as i64;
 /// earlier restore of the same backup.
 const OFFSETS_PER_SECOND: i64 = 10_000;
 /// Such a gap takes 15 segments. JavaScript's numbers stay exact for 300,000 of them.
-const RESTORE_GAP_MAX: i64 = 30 * SKIPPED_OFFSETS;
+pub(crate) const RESTORE_GAP_MAX: i64 = 30 * SKIPPED_OFFSETS;
 const GAPS_NOTE: &str = "offset.gaps";
 
 /// The length of the gap after a restore. `point` is the time of the data, if that is known.
@@ -102,6 +102,12 @@ impl StoredGaps {
         let kept = earlier.ranges().iter().filter(|gap| gap.end >= offsets.start.0).cloned();
         let gaps = kept.chain(iter::once(offsets.end.0..offsets.end.0.saturating_add(length))).collect();
         self.0.entry(topic.to_string()).or_default().insert(partition, gaps);
+    }
+
+    /// Lists further gaps of a partition.
+    pub fn extend(&mut self, topic: TopicId, partition: usize, more: &Gaps) {
+        let gaps = self.0.entry(topic.to_string()).or_default().entry(partition).or_default();
+        *gaps = gaps.ranges().iter().chain(more.ranges()).cloned().collect();
     }
 
     fn parse(text: &str) -> Self {

@@ -11,7 +11,7 @@
 //! Modules:
 //! - `storage` and `log` have the main traits. Each store has its own file.
 //! - The storages cannot import the engine, so their shared rules are here: `producers` for sequences and duplicates,
-//!   `admission` for the batches of transactions, `compaction`, `tombstones`, `erasure`, `built_in`, `gaps`, `read_ahead`, `log_rules` and `faults`.
+//!   `admission` for the batches of transactions, `compaction`, `tombstones`, `erasure`, `built_in`, `gaps`, `mirroring`, `read_ahead`, `log_rules` and `faults`.
 //! - `objects` is the trait of a bucket. `key_pages` puts its listings in order, and `bucket_probe` tries it.
 //! - `conditions` is the table of the broker's health, and `time` judges the age of data after a jump of the clock.
 
@@ -38,6 +38,7 @@ mod log;
 mod log_rules;
 mod log_transactions;
 mod metrics;
+pub mod mirroring;
 mod objects;
 mod offsets;
 mod optional_calls;
@@ -58,7 +59,7 @@ mod topics;
 mod transactions;
 
 pub use admission::Admission;
-pub use backup::BackupStatus;
+pub use backup::{BackupError, BackupStatus};
 pub use bucket_probe::{StoreFacts, probe_bucket};
 pub use built_in::{ARRIVALS_PER_RETENTION, Arrival, BuiltIn, BuiltInHolds};
 pub use capabilities::Capabilities;

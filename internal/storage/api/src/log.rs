@@ -218,7 +218,7 @@ pub struct Appended {
 }
 
 /// The reasons why a batch was not appended. The log then contains no part of it, except for
-/// [`Failed`](Self::Failed) and [`Moved`](Self::Moved): in those cases it is unknown.
+/// [`Failed`](Self::Failed), [`Moved`](Self::Moved) and [`NotCopied`](Self::NotCopied): in those cases it is unknown.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 pub enum AppendError {
     /// The batch of an idempotent producer does not follow its previous batch.
@@ -251,6 +251,10 @@ pub enum AppendError {
     /// The log's leader has changed, or does not answer.
     #[error("this broker does not lead the partition")]
     Moved,
+    /// The batch is on the disk, but its upload has failed (`durability = "bucket"`). It becomes visible with the next upload, unless
+    /// another machine takes over first.
+    #[error("the upload to the bucket has failed; the records may still be stored")]
+    NotCopied(Appended),
     /// The batch would have to wait for a bucket that does not answer.
     #[error("the bucket does not take uploads at the moment")]
     Unavailable,
@@ -265,6 +269,9 @@ pub enum AppendError {
     /// Writes succeed again when the provider or the operator allows them.
     #[error("the cluster's database is read-only, perhaps because its disk is almost full")]
     ReadOnly,
+    /// Writes succeed again if the topic stays. The log may have the batch.
+    #[error("the topic is being deleted or emptied; the records may be stored")]
+    Closed,
     #[error("the partition has been deleted")]
     Deleted,
     /// The batch is too large for the store.
@@ -610,13 +617,17 @@ pub type TicketSender = oneshot::Sender<Result<Appended, AppendError>>;
 
 /// The future result of an append. Tickets complete in the order of the appends.
 #[derive(Debug)]
-pub struct Ticket(oneshot::Receiver<Result<Appended, AppendError>>);
+pub struct Ticket {
+    receiver: oneshot::Receiver<Result<Appended, AppendError>>,
+    /// See [`unless_closed`](Self::unless_closed).
+    log: Option<Arc<dyn Log>>,
+}
 
 impl Ticket {
     /// A ticket and its sender. If the sender is dropped, the ticket returns [`AppendError::Failed`].
     pub fn new() -> (TicketSender, Self) {
         let (sender, receiver) = oneshot::channel();
-        (sender, Self(receiver))
+        (sender, Self { receiver, log: None })
     }
 
     /// A ticket that succeeds at once, without an offset.
@@ -632,14 +643,26 @@ impl Ticket {
         ticket
     }
 
+    /// Makes the ticket fail while this log is [closed](DeletionNotes::close), even if the log has taken the batch. So a closed log
+    /// already has each batch that will be acknowledged.
+    pub fn unless_closed(self, log: Arc<dyn Log>) -> Self {
+        Self { log: Some(log), ..self }
+    }
+
     /// Whether [`now`](Self::now) would return a result.
     pub fn is_done(&self) -> bool {
-        !self.0.is_empty()
+        !self.receiver.is_empty()
     }
 
     /// The result, if it is known already.
     pub fn now(mut self) -> Option<Result<Appended, AppendError>> {
-        self.0.try_recv().ok()
+        let answer = self.receiver.try_recv().ok()?;
+        Some(self.checked(answer))
+    }
+
+    fn checked(&self, answer: Result<Appended, AppendError>) -> Result<Appended, AppendError> {
+        let is_closed = self.log.as_deref().is_some_and(|log| deletion_notes(log).is_closed());
+        if is_closed { answer.and(Err(AppendError::Closed)) } else { answer }
     }
 }
 
@@ -647,8 +670,8 @@ impl Future for Ticket {
     type Output = Result<Appended, AppendError>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        Poll::Ready(match ready!(Pin::new(&mut self.0).poll(context)) {
-            Ok(answer) => answer,
+        Poll::Ready(match ready!(Pin::new(&mut self.receiver).poll(context)) {
+            Ok(answer) => self.checked(answer),
             Err(_) => Err(AppendError::Failed("it was shut down before the append was durable".into())),
         })
     }

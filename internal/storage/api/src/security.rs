@@ -1,4 +1,6 @@
-//! The store of users, permissions and quotas. It does not know what they mean.
+//! The store of users, permissions and quotas. It knows only as much of their meaning as a restore needs.
+
+use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 
@@ -19,6 +21,13 @@ pub struct UserRow {
     pub stored_key: Vec<u8>,
     /// The key with which the server proves itself.
     pub server_key: Vec<u8>,
+}
+
+impl UserRow {
+    /// The change that removes this password.
+    pub fn removal(&self) -> SecurityChange {
+        SecurityChange::RemoveUser { name: self.name.clone(), mechanism: self.mechanism.clone() }
+    }
 }
 
 impl std::fmt::Debug for UserRow {
@@ -52,6 +61,10 @@ impl AclRow {
     /// Whether it is a permission, and not a prohibition.
     pub fn allows(&self) -> bool {
         self.permission == "ALLOW"
+    }
+
+    fn resource(&self) -> [&str; 3] {
+        [&self.resource_type, &self.pattern_type, &self.resource_name]
     }
 }
 
@@ -102,6 +115,29 @@ pub enum SecurityChange {
         entity: QuotaEntity,
         name: String,
     },
+}
+
+impl SecurityChange {
+    /// The changes for restored ACLs: they lose the Allows that `later` lacks, and get its Denies. `later` is sorted.
+    pub fn keeping_acl_revocations(earlier: &[AclRow], later: &[AclRow]) -> Vec<Self> {
+        let (removed, kept): (Vec<_>, Vec<_>) =
+            earlier.iter().partition(|it| it.allows() && later.binary_search(it).is_err());
+        let denies = later.iter().filter(|it| !it.allows());
+        // With `allow.everyone.if.no.acl.found`, a resource that loses its last ACL would be open to everyone.
+        let mut unnamed = BTreeMap::from_iter(removed.iter().map(|it| (it.resource(), *it)));
+        for acl in kept.into_iter().chain(denies.clone()) {
+            unnamed.remove(&acl.resource());
+        }
+        let placeholders = unnamed.values().map(|it| AclRow {
+            principal: "User:nobody".into(),
+            host: "*".into(),
+            operation: "ALL".into(),
+            permission: "DENY".into(),
+            ..(*it).clone()
+        });
+        let added = denies.cloned().chain(placeholders).map(Self::AddAcl);
+        removed.into_iter().cloned().map(Self::RemoveAcl).chain(added).collect()
+    }
 }
 
 /// Tells whether the clients of this data must authenticate. Old data has no mark.

@@ -8,8 +8,8 @@ use ottla_records::{LeaderEpoch, LogId, Offset};
 use thiserror::Error;
 
 use crate::{
-    BackupStatus, Capabilities, CleanerPace, Cluster, DamageReport, GroupStore, ProducerEntry, SchemaStore,
-    SecurityStore, SettingStore, SortingMetrics, StorageMetrics, TimeJudge, TopicStore,
+    BackupError, BackupStatus, Capabilities, CleanerPace, Cluster, DamageReport, GroupStore, ProducerEntry,
+    SchemaStore, SecurityStore, SettingStore, SortingMetrics, StorageMetrics, TimeJudge, TopicStore,
     conditions::Conditions,
     log::{AppendError, Appender, BoxFuture, DeliveryReceiver, Log, LogSettings, Produced, Ticket},
 };
@@ -106,13 +106,45 @@ pub trait Storage: Any + Send + Sync {
         None
     }
 
+    /// Waits until no restore would bring back access that was revoked before the call.
+    ///
+    /// # Errors
+    /// As for [`back_up_now`](Self::back_up_now). The revocation stays in effect.
+    async fn back_up_access(&self) -> Result<(), BackupError> {
+        self.back_up_now().await
+    }
+
     /// Whether a continuous backup lacks records of this log before this offset. This does no I/O.
     fn backup_lacks(&self, _log: LogId, _before: Offset) -> bool {
         false
     }
 
-    /// Has the continuous backup copy all changes now, and waits a few seconds for that. A backup that fails or lags may still lack them.
-    async fn back_up_now(&self) {}
+    /// Has the continuous backup make a restore point with all changes so far, and waits a few seconds for it. It fails at once while
+    /// the backup fails.
+    async fn back_up_now(&self) -> Result<(), BackupError> {
+        Ok(())
+    }
+
+    /// Whether the storage has `durability = "bucket"`. Its logs then show only the records that the bucket has.
+    fn waits_for_bucket(&self) -> bool {
+        false
+    }
+
+    /// If the storage [waits for its bucket](Self::waits_for_bucket), this ends when a restore would have all changes from before the call.
+    /// Call it before a client learns of a change, even of one that an earlier request has made. The upload begins with the call.
+    fn wait_until_durable(&self) -> BoxFuture<Result<(), BackupError>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    /// Whether the storage waits for its bucket, and a restore could let this group skip records. This does no I/O.
+    fn backup_lacks_commit(&self, _group: &str) -> bool {
+        false
+    }
+
+    /// Whether the storage waits for its bucket, and a restore could abort a transaction that has committed offsets of this group.
+    fn backup_lacks_transaction_of(&self, _group: &str) -> bool {
+        false
+    }
 
     /// Whether a single broker must acknowledge no record, because another machine may have taken its place. This does no I/O.
     fn lacks_lease(&self) -> bool {
@@ -141,7 +173,8 @@ pub trait Storage: Any + Send + Sync {
     fn appender(&self) -> (Box<dyn Appender>, DeliveryReceiver);
 
     /// Appends the marker of a transaction. It follows every batch that any appender has accepted before this call.
-    /// On a full disk, a log may skip a producer's marker that ends nothing. A start also appends [gaps](crate::gaps) with it.
+    /// On a full disk, a log may skip a producer's marker that ends nothing. The engine also appends [gaps](crate::gaps) with it.
+    /// Their batches have no producer, and a cluster relays them to the log's leader.
     fn append_marker(&self, log: Arc<dyn Log>, marker: Produced) -> Ticket;
 
     /// Opens the log with this id: a recovered one, or a new empty one. Each id is opened only once.

@@ -8,8 +8,8 @@ use ottla_storage_local::{Environment, LocalStorage, LocalStorageError, Options,
 use crate::{
     bucket::{Bucket, BucketError},
     claims::{self, Claim, ClaimError},
-    copier::{Copier, CopyOptions},
-    failover::Failover,
+    copier::{Copier, CopyOptions, Start},
+    failover::{Awaited, Failover},
     folder_space,
     open_error::OpenError,
     restore::{self, RestoreOptions},
@@ -17,8 +17,8 @@ use crate::{
     was_encrypted,
 };
 
-/// Opens the storage, and starts to copy it. With `restore`, an empty directory first takes the bucket over.
-/// With [`CopyOptions::failover`], this waits until the broker may serve, or until `bucket` is cancelled.
+/// Opens the storage, and starts to copy it. With `restore`, an empty directory first takes the bucket over, once its owner has ended.
+/// With [`CopyOptions::failover`] or [`CopyOptions::is_awaited`], this waits until the broker may serve, or until `bucket` is cancelled.
 ///
 /// Closing the storage takes a last cut. If another broker takes the bucket over, the fault handler of `environment` is called.
 pub fn open(
@@ -32,14 +32,18 @@ pub fn open(
     // The end of the storage must not cancel the caller's other handles.
     let bucket = bucket.child();
     let has_bucket = || claims::bucket_of(&*environment.disk, dir).map(|url| url.is_some());
+    let failover = Failover::new(&environment, dir, &bucket, &copy.waits);
     if let Some(restore) = restore
         && !has_bucket()?
     {
-        restore::take_over(&environment, dir, options, &bucket, &restore)?;
+        if copy.waits_for_clones {
+            failover.restore(options, &restore)?;
+        } else {
+            restore::take_over(&environment, dir, options, &bucket, &restore)?;
+        }
     }
-    let failover = Failover::new(&environment, dir, &bucket, &copy.waits);
     let mut lease = match &copy.failover {
-        Some(restore) => failover.claim(options, restore, copy.interval)?,
+        Some(restore) => failover.claim(options, restore)?,
         None => {
             claims::take_back_if_asked(&environment, dir, &bucket)?;
             claims::check(&*environment.disk, dir, &bucket)?;
@@ -68,6 +72,7 @@ pub fn open(
         storage.logs().conditions().clone(),
         copy.interval,
     );
+    let start = Start::begin(&storage, copy, has_bucket)?;
     let copier = Copier::start(&mut storage, (environment.clone(), dir), bucket.clone(), claim, lease, copy)
         .map_err(OpenError::Thread)?;
     if copy.failover.is_some() {
@@ -76,6 +81,13 @@ pub fn open(
             Ok(copier.cut_now().map(drop).map_err(|why| BucketError::Unavailable(why.into()))?)
         })?;
     }
+    start.finish(&copier, &|failure| match failure {
+        Some(why) => failover.waits.report(Awaited::Bucket, why),
+        None => failover
+            .waits
+            .report(Awaited::Upload, "the broker serves when its bucket has a complete restore point"),
+    })?;
+    failover.waits.end();
     Ok((storage, copier))
 }
 

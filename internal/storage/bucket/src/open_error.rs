@@ -2,7 +2,7 @@
 
 use std::io;
 
-use ottla_storage_local::LocalStorageError;
+use ottla_storage_local::{LocalStorageError, capture::CaptureError};
 use thiserror::Error;
 
 use crate::{bucket::BucketError, claims::ClaimError, restore::RestoreError};
@@ -17,6 +17,8 @@ pub enum OpenError {
     Local(#[from] LocalStorageError),
     #[error("cannot use the list of uploaded files: {0}")]
     Catalog(io::Error),
+    #[error(transparent)]
+    Capture(#[from] CaptureError),
     #[error("cannot start the continuous backup: {0}")]
     Thread(io::Error),
     /// The text is the path or the URL of the mark.

@@ -3,6 +3,7 @@
 use std::{
     fs,
     thread::{self, JoinHandle},
+    time::Duration,
 };
 
 use ottla_records::{LogId, TimestampMs};
@@ -30,6 +31,11 @@ impl Start {
     fn on(machine: &Machine) -> Self {
         let machine = machine.clone();
         Self(thread::spawn(move || machine.try_open(None)))
+    }
+
+    fn restoring(machine: &Machine) -> Self {
+        let machine = machine.clone();
+        Self(thread::spawn(move || machine.try_open(Some(Target::Newest))))
     }
 
     fn is_waiting(&self) -> bool {
@@ -86,7 +92,7 @@ fn one_of_two_waiting_machines_replaces_a_dead_owner_and_the_other_follows_a_cle
         pass_seconds(200 + seed);
         assert!(starts.iter().all(Start::is_waiting) && accepts(&store, log));
         store.cut();
-        assert!(count(&first, "heartbeats/") <= 14 && count(&first, "claims/") == 1);
+        assert!(count(&first, "heartbeats/") <= 16 && count(&first, "claims/") == 1);
 
         drop(store);
         pass_seconds(27);
@@ -465,6 +471,103 @@ fn a_bucket_that_only_stalls_writes_replaces_nobody() {
 }
 
 #[test]
+fn a_stall_that_ends_just_before_the_takeover_replaces_nobody() {
+    simulate(1, |seed| {
+        for stall_seconds in [17, 19, 21, 23] {
+            let owner = with_failover(seed);
+            let waiting = owner.other();
+            let (store, log) = serving(&owner);
+            let start = Start::on(&waiting);
+            pass_seconds(7);
+            owner.sim.stall_writes(true);
+            waiting.sim.stall_writes(true);
+            pass_seconds(stall_seconds);
+            waiting.sim.stall_writes(false);
+            pass_seconds(8);
+            owner.sim.stall_writes(false);
+            pass_seconds(30);
+            assert!(start.is_waiting() && accepts(&store, log), "{stall_seconds}");
+            store.close();
+            start.ends_within(4).unwrap();
+        }
+    });
+}
+
+#[test]
+fn a_watch_passes_only_the_delete_markers_of_the_last_minutes() {
+    simulate(1, |seed| {
+        let owner = with_failover(seed);
+        owner.sim.keep_delete_markers();
+        let (store, log) = serving(&owner);
+        // The owner begins its third folder during the watch.
+        pass_seconds(2500);
+        let waiting = owner.other();
+        let start = Start::on(&waiting);
+        pass_seconds(9);
+        // One listing of all heartbeats would pass about 500 markers, and the machine has looked at least five times.
+        assert!((1..=5 * 258).contains(&waiting.sim.listed_markers()), "{}", waiting.sim.listed_markers());
+        pass_seconds(140);
+        let before = waiting.sim.listed_markers();
+        pass_seconds(10);
+        assert!(waiting.sim.listed_markers() - before < 5 * 40);
+        assert!(start.is_waiting() && count(&owner, "heartbeats/") <= 16 && count(&owner, "claims/") == 1);
+        drop(store);
+        assert_eq!(start.ends_within(30).unwrap().values(log), ["a"]);
+    });
+}
+
+#[test]
+fn a_store_with_racy_conditions_or_a_cache_of_missing_keys_is_refused() {
+    simulate(1, |seed| {
+        for (is_racy, has_data) in [(true, false), (true, true), (false, false), (false, true)] {
+            let owner = with_failover(seed);
+            serving(&owner).0.close();
+            let machine = if has_data { owner.clone() } else { owner.other() };
+            if is_racy {
+                machine.sim.race_conditions();
+            } else {
+                machine.sim.cache_missing_keys(Duration::from_mins(1));
+            }
+            let keys = machine.sim.keys();
+            let refusal = Start::on(&machine).ends_within(2).err().unwrap();
+            assert!(matches!(refusal, OpenError::Claim(ClaimError::NoFence { .. })), "{refusal}");
+            assert_eq!(machine.sim.keys(), keys);
+        }
+    });
+}
+
+#[test]
+fn a_restore_waits_while_the_owner_runs() {
+    simulate(1, |seed| {
+        let plain = CopyOptions::default();
+        let rare = CopyOptions { interval: Duration::from_hours(1), ..plain.clone() };
+        for copy in [plain.clone(), rare, with_failover(seed).copy] {
+            let old = Machine { copy, ..Machine::new(seed) };
+            let (store, log) = serving(&old);
+            let start = Start::restoring(&Machine { copy: plain.clone(), ..old.other() });
+            pass_seconds(100);
+            assert!(start.is_waiting() && old.faults.lock().is_empty());
+            store.append(log, "b");
+            store.close();
+            assert_eq!(start.ends_within(4).unwrap().values(log), ["a", "b"]);
+        }
+    });
+}
+
+#[test]
+fn a_restore_replaces_a_dead_owner_within_seconds() {
+    simulate(1, |seed| {
+        let old = Machine { copy: CopyOptions::default(), ..Machine::new(seed) };
+        let log = serving(&old).1;
+        let new = old.other();
+        let store = Start::restoring(&new).ends_within(10).unwrap();
+        assert_eq!(store.values(log), ["a"]);
+        store.close();
+        assert_eq!(ottla_storage_tools::RestoreNote::read(new.path()).unwrap().unwrap().newer, None);
+    });
+}
+
+#[test]
 fn a_waiting_machine_notices_that_it_may_not_write() {
     simulate(1, |seed| {
         let owner = with_failover(seed);
@@ -492,7 +595,7 @@ fn a_waiting_machine_notices_that_it_may_not_write() {
 fn a_first_boot_that_dies_before_its_restore_point_needs_nobody() {
     simulate(1, |seed| {
         for (stalled, is_same_directory) in
-            ["heartbeats/f", "state/0", "bases/f"].into_iter().flat_map(|it| [(it, false), (it, true)])
+            ["heartbeats/index/f", "state/0", "bases/f"].into_iter().flat_map(|it| [(it, false), (it, true)])
         {
             let first = with_failover(seed);
             first.sim.stall(Some(stalled));

@@ -270,7 +270,8 @@ fn check_frozen(seed: u64, folder: &str, is_deleting: bool) {
         } else {
             (Target::Newest, if matches!(folder, "cuts" | "parts") { "two" } else { "two six" })
         };
-        let successor = new.take_over(target);
+        let copy = CopyOptions { waits_for_clones: false, ..new.copy.clone() };
+        let successor = Machine { copy, ..new.clone() }.take_over(target);
         successor.append(LOG, "ten");
         let own = successor.base().claim;
         pass_seconds(2);

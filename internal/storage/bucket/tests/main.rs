@@ -16,6 +16,7 @@ mod pieces;
 mod recent_damage;
 mod remote;
 mod restore;
+mod steps;
 mod stores;
 mod survey;
 mod thin_link;

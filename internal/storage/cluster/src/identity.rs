@@ -4,7 +4,8 @@
 //! standby has the [identity](Meta::identity) of its primary, and a dump gets a new one. So the tables store the identity of the
 //! database that may delete, and a dump brings the original's along. It is not in `owner`, whose unknown lines older brokers drop.
 //!
-//! A disk snapshot has the identity too. So each takeover without a code begins a [hold](Meta::begin_hold), which ends by itself.
+//! A disk snapshot has the identity too. So each takeover without a code begins a [hold](Meta::begin_hold), which only the
+//! operator's code ends.
 //!
 //! Invariant: a stored identity changes only with the operator's code, or while the cluster gets its bucket.
 
@@ -68,7 +69,7 @@ pub(crate) async fn deletable(meta: &dyn Meta, conditions: &Conditions) -> Resul
         ),
         Some(_) if meta.has_hold().await? => (
             Deletable::Newer,
-            "older objects stay for a week after the takeover, because this database is a snapshot, or a standby that was behind",
+            "objects from before the takeover stay, because this database is a snapshot, or a standby that was behind",
         ),
         Some(_) => {
             conditions.clear(&TAKEOVER_UNCONFIRMED, "");

@@ -12,9 +12,6 @@ use thiserror::Error;
 
 use crate::objects::{IncarnationId, ObjectId};
 
-/// How long [older objects stay](Meta::begin_hold) after a takeover that nobody confirms.
-pub const HOLD: Duration = Duration::from_hours(7 * 24);
-
 /// A call to the database has failed. A change may have taken effect, so the incarnation must end.
 #[derive(Clone, Debug, Eq, Error, PartialEq)]
 #[error("{0}")]
@@ -437,8 +434,8 @@ pub trait Meta: fmt::Debug + Send + Sync + 'static {
     /// so another database may name objects of theirs.
     async fn forget_other_incarnations(&self) -> Result<(), Lost>;
 
-    /// For the time [`HOLD`], makes [`dead_objects`](Self::dead_objects) leave out the objects of the incarnations that have ended
-    /// or are unknown. One hold can follow another, so it spares no object that has been dead for twice that time.
+    /// Makes [`dead_objects`](Self::dead_objects) leave out the objects of the incarnations that have ended or are unknown. Only the
+    /// operator's confirmation ends the hold.
     async fn begin_hold(&self) -> Result<(), Lost>;
 
     /// Whether such a hold is in effect.

@@ -9,7 +9,7 @@ use tokio::sync::{oneshot, watch};
 use crate::{
     bucket::Bucket,
     cache::Cache,
-    membership::{self, JoinError, Member},
+    membership::{self, AccessWaiters, JoinError, Member},
     meta::ShardSet,
     options::{Environment, Options, StateStores},
     peers::Peers,
@@ -118,6 +118,7 @@ impl Parts {
             follower: reader.follower.clone(),
             stores,
             lease: Arc::default(),
+            access_waiters: AccessWaiters::default(),
             together: watch::Sender::new(ShardSet::EMPTY),
         };
         Self { state, status, tasks, stop_broker, member, writer, reader, upkeep }

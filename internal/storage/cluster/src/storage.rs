@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use ottla_budget::RecordWorkers;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
-    AppendError, Appender, BoxFuture, BucketMetrics, Capabilities, CleanerPace, Cluster, DataDir,
-    DeliveryReceiver, GroupStore, Log, LogSettings, Produced, ProducerEntry, Relaying, SchemaStore,
+    AppendError, Appender, BackupError, BoxFuture, BucketMetrics, Capabilities, CleanerPace, Cluster,
+    DataDir, DeliveryReceiver, GroupStore, Log, LogSettings, Produced, ProducerEntry, Relaying, SchemaStore,
     SecurityStore, SettingStore, Storage, StorageError, StorageMemory, StorageMetrics, Ticket, TimeJudge,
     TopicStore, conditions::Conditions,
 };
@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::{
     cluster::HANDOVER_MAX,
-    membership::JoinError,
+    membership::{JoinError, back_up_access},
     meta::Lost,
     options::{Environment, Options, StateStores},
     parts::Parts,
@@ -71,6 +71,10 @@ impl Storage for ClusterStorage {
 
     fn security(&self) -> &dyn SecurityStore {
         &*self.parts.member.stores
+    }
+
+    async fn back_up_access(&self) -> Result<(), BackupError> {
+        back_up_access(&self.parts.member).await
     }
 
     fn leader_epoch(&self) -> LeaderEpoch {
@@ -153,7 +157,12 @@ impl Storage for ClusterStorage {
     }
 
     fn append_marker(&self, log: Arc<dyn Log>, marker: Produced) -> Ticket {
-        self.parts.writer.append(None, &log.downcast::<ClusterLog>().opened, &marker, Terms::default())
+        let log = log.downcast::<ClusterLog>();
+        if marker.header.has_producer_id() {
+            self.parts.writer.append(None, &log.opened, &marker, Terms::default())
+        } else {
+            self.parts.writer.append_anywhere(None, &log.opened, &marker)
+        }
     }
 
     fn open_log(&self, id: LogId, settings: LogSettings) -> Arc<dyn Log> {
@@ -244,7 +253,7 @@ impl Appender for ClusterAppender {
     }
 
     fn append_anywhere(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {
-        self.writer.append_anywhere(self.number, &log.downcast::<ClusterLog>().opened, &batch)
+        self.writer.append_anywhere(Some(self.number), &log.downcast::<ClusterLog>().opened, &batch)
     }
 
     fn append(&self, log: Arc<dyn Log>, batch: Produced) -> Ticket {

@@ -12,7 +12,9 @@ pub const BUCKET_NOTE_BYTES: u64 = 8192;
 pub const FOREIGN_BYTES_FILE: &str = "foreign.bytes";
 /// Name of the file that the running process holds a lock on.
 pub const LOCK_FILE: &str = "lock";
-/// Name of the file that exists while a broker runs, and after its crash.
+/// The sent alerts, which the monitor writes. A directory without data can have them, after a refused start.
+pub const ALERTS_FILE: &str = "alerts";
+/// Name of the file that each start creates anew, and by which the next start recognises a copy.
 pub const RUNNING_FILE: &str = "running";
 /// Name of the file that caches the greatest timestamps of closed segments.
 pub const TIMES_FILE: &str = "segment.times";

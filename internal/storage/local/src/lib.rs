@@ -34,6 +34,7 @@ mod schedule;
 mod segment;
 mod space;
 mod store;
+mod upload_room;
 mod wal;
 mod work_queues;
 #[cfg(test)]
@@ -45,7 +46,7 @@ pub use ottla_storage_files::{
     file_names::STATE_FILE,
     wal::WalError,
 };
-pub use ottla_storage_state::{StateDb, StateError, StateProblem, catalog, handle_bus_errors};
+pub use ottla_storage_state::{BucketWait, StateDb, StateError, StateProblem, catalog, handle_bus_errors};
 
 pub use self::{
     checkpoint::GoneHandler,

@@ -2,6 +2,8 @@
 //!
 //! An upload is written in [`UPLOADS`], synced, and then renamed. Only `create` makes that directory, so it also shows that the
 //! folder is mounted. Without it, no upload fills the disk below the mount point, and no read reports a lost object.
+//!
+//! A network file system can remember that a name was missing. So a name counts as missing only if its directory does not list it.
 
 use std::{
     collections::{BTreeSet, BinaryHeap},
@@ -71,7 +73,7 @@ impl Objects for Folder {
 
     async fn get(&self, key: &str, range: Range<u64>) -> Result<Bytes, ObjectError> {
         let wanted = key.to_owned();
-        let read = move |root: &Root| match if_found(root.read(&wanted, range))? {
+        let read = move |root: &Root| match root.read(&wanted, range)? {
             None => root.check_mounted().map(|()| None),
             found => Ok(found),
         };
@@ -80,7 +82,7 @@ impl Objects for Folder {
 
     async fn revision(&self, key: &str) -> Result<Option<Revision>, ObjectError> {
         let key = key.to_owned();
-        let read = move |root: &Root| match if_found(root.read(&key, 0..REVISION_BYTES_MAX as u64))? {
+        let read = move |root: &Root| match root.read(&key, 0..REVISION_BYTES_MAX as u64)? {
             None => fs::metadata(&root.0).map(|_| None),
             found => Ok(found),
         };
@@ -129,11 +131,38 @@ impl Root {
         fs::metadata(self.0.join(UPLOADS)).map(drop)
     }
 
-    fn read(&self, key: &str, range: Range<u64>) -> io::Result<Bytes> {
-        let file = File::open(self.path(key)?)?;
+    /// Opens a file or a directory. `None` if it is missing, and an error if the mount hides it.
+    fn open<T>(&self, path: &Path, open: fn(&Path) -> io::Result<T>) -> io::Result<Option<T>> {
+        if let Some(opened) = if_found(open(path))? {
+            return Ok(Some(opened));
+        }
+        if !self.is_listed(path)? {
+            return Ok(None);
+        }
+        // NFS forgets the missing names of a directory when it lists that.
+        match if_found(open(path))? {
+            None if self.is_listed(path)? => {
+                Err(io::Error::other(format!("{} is listed, but cannot be opened", path.display())))
+            }
+            opened => Ok(opened),
+        }
+    }
+
+    fn is_listed(&self, path: &Path) -> io::Result<bool> {
+        let Some(dir) = path.parent().filter(|_| path != self.0) else { return Ok(false) };
+        for entry in self.open(dir, |dir| fs::read_dir(dir))?.into_iter().flatten() {
+            if Some(&*entry?.file_name()) == path.file_name() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn read(&self, key: &str, range: Range<u64>) -> io::Result<Option<Bytes>> {
+        let Some(file) = self.open(&self.path(key)?, |path| File::open(path))? else { return Ok(None) };
         let mut bytes = vec![0; range.end.min(file.metadata()?.len()).saturating_sub(range.start) as usize];
         file.read_exact_at(&mut bytes, range.start)?;
-        Ok(bytes.into())
+        Ok(Some(bytes.into()))
     }
 
     /// Writes a temporary file, and lets `publish` give it the object's path.
@@ -184,7 +213,7 @@ impl Root {
 
     /// Keeps the first keys below `prefix` and after `after` in `page`.
     fn list(&self, prefix: &str, after: &str, page: &mut BinaryHeap<String>) -> io::Result<()> {
-        for entry in if_found(fs::read_dir(self.path(prefix)?))?.into_iter().flatten() {
+        for entry in self.open(&self.path(prefix)?, |dir| fs::read_dir(dir))?.into_iter().flatten() {
             let entry = entry?;
             let name = entry.file_name();
             let Some(name) = name.to_str().filter(|name| !name.starts_with('.')) else { continue };

@@ -12,8 +12,8 @@ use ottla_records::{LeaderEpoch, LogId, Marker, Offset, Outcome, PartitionIndex,
 use ottla_storage::{Admission, Node, OffsetKey, SHARDS, Shard, StoredSettings, TransactionRow, Versions};
 use ottla_storage_cluster::{
     meta::{
-        BrokerRow, Change, Condition, Fact, HOLD, LogRow, Lost, MarkerRow, ObjectRow, Parcel, Roster,
-        SegmentQuery, SegmentRow, ShardSet, StoredPlan,
+        BrokerRow, Change, Condition, Fact, LogRow, Lost, MarkerRow, ObjectRow, Parcel, Roster, SegmentQuery,
+        SegmentRow, ShardSet, StoredPlan,
     },
     objects::{IncarnationId, ObjectId},
 };
@@ -421,7 +421,7 @@ impl Tables {
     /// The start of the hold, if one is in effect.
     pub(crate) fn hold_start(&self) -> Option<Instant> {
         let is_unconfirmed = self.facts.get(&Fact::Hold).is_some_and(|it| !it.is_empty());
-        self.held_since.filter(|start| is_unconfirmed && start.elapsed() < HOLD)
+        self.held_since.filter(|_| is_unconfirmed)
     }
 
     pub(crate) fn dead_objects(&self, age: Duration, skip: usize) -> Vec<ObjectId> {
@@ -430,9 +430,7 @@ impl Tables {
         dead.retain(|(id, _)| !self.findings.values().any(|text| text.contains(&format!("origin={id}@"))));
         if let Some(start) = self.hold_start() {
             let is_newer = |row: &IncarnationRow| row.ended_at.is_none_or(|end| end > start);
-            dead.retain(|(id, since)| {
-                since.elapsed() >= 2 * HOLD || self.incarnations.get(&id.incarnation).is_some_and(is_newer)
-            });
+            dead.retain(|(id, _)| self.incarnations.get(&id.incarnation).is_some_and(is_newer));
         }
         dead.sort_by_key(|(_, since)| **since);
         dead.into_iter().skip(skip).take(PAGE).map(|(object, _)| *object).collect()

@@ -9,7 +9,7 @@ mod topic_list;
 
 pub use self::{
     database::{
-        AdoptedState, AdoptingDb, CommittedPages, DiskReserve, FRAME, FRAME_HEADER, FoundTopics,
+        AdoptedState, AdoptingDb, BucketWait, CommittedPages, DiskReserve, FRAME, FRAME_HEADER, FoundTopics,
         GroupOffsets, GroupPart, HEADER, LaterSecurity, PAGE, PLACEHOLDER, ReadOnlyStateDb, StateCopy,
         StateDb, StateError, StateProblem, Trailer, TransactionPart, check_database, checksum, edit,
         handle_bus_errors, move_to_repeat, number, unusable, write_topic_list,

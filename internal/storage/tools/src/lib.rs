@@ -23,7 +23,7 @@ use std::{fs::OpenOptions, num::NonZeroUsize, os::unix::fs::OpenOptionsExt};
 
 pub use backup::{
     BackupError, BackupSummary, PartitionSettings, RESTORE_NOTE, RestoreNote, backup, backup_with,
-    is_copy_of_running, mark_running, restore, restore_in_place, restore_locked, show_time, target,
+    is_copied_directory, mark_running, restore, restore_in_place, restore_locked, show_time, target,
     unmark_running,
 };
 pub use idle_state::{IdleState, IdleStateError};

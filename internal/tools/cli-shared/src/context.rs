@@ -78,6 +78,20 @@ impl Context {
         Ok(Self::without_own_broker(options)?.or_own_broker(options))
     }
 
+    /// For a broker on this machine. It ignores the user's profiles and variables.
+    pub fn of_own_broker(own: OwnBroker) -> Self {
+        Self {
+            format: Format::Table,
+            seeds: vec![own.seed.clone()],
+            cluster_flags: String::new(),
+            current_profile: None,
+            has_only_address: false,
+            given: ClientProperties { layers: vec![own.properties.iter().cloned().collect()] },
+            own_broker: Some(own),
+            exit: Cell::new(Exit::Success),
+        }
+    }
+
     /// Selects the container's broker, unless the options name a cluster.
     pub fn or_own_broker(mut self, options: &Options) -> Self {
         let has_profile = options.profile().is_some() || self.current_profile.is_some();

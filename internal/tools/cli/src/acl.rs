@@ -11,6 +11,7 @@ use ottla_client::{
 use ottla_security::Flaw;
 
 use crate::{
+    backup_checks::warn_of_revocations,
     context::Context,
     failure::{Exit, Failure, Result},
     operator,
@@ -101,7 +102,11 @@ pub async fn run(command: Command, context: &Context) -> Result {
             let admin = &context.admin().await?;
             let exempt = exempt_from(&acls, admin).await;
             acls.iter().try_for_each(|acl| check_applies(acl, &exempt))?;
+            let revokes = acls.iter().any(|it| it.permission == AclPermission::Deny);
             let created = admin.create_acls(acls).await?.into_iter();
+            if revokes {
+                warn_of_revocations(admin).await;
+            }
             let created = created.filter_map(|(acl, it)| context.check(it).map(|()| acl)).collect();
             context.print(&table(&created))?;
             warn_of_flaws(&created);
@@ -237,6 +242,7 @@ async fn remove(flags: &Flags, consent: Consent, context: &Context) -> Result {
     let deleted = admin.delete_acls(acls.into_iter().map(AclFilter::from)).await?;
     let count: usize = deleted.into_iter().filter_map(|(_, it)| context.check(it)).map(|it| it.len()).sum();
     terminal::note(&format!("Permissions removed: {count}."));
+    warn_of_revocations(admin).await;
     Ok(())
 }
 

@@ -17,7 +17,7 @@ use ottla_text::amounts::counted;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::{
-    cluster,
+    backup_checks, cluster,
     failure::Result,
     group::lag,
     lookup, position,
@@ -72,13 +72,16 @@ pub async fn confirm_deletion(
         }
         plan
     };
+    if consent.is_given() {
+        backup_checks::warn_of_deletion(admin, topics).await;
+    }
     let plan = look().await;
     show(&plan);
     confirm(plan, question, consent, look).await
 }
 
 /// Shows and confirms the deletion of records. `kept_from` gives the first offset that stays, if any does.
-/// With `--yes`, it shows only the unfinished jobs that go.
+/// With `--yes`, it shows only the unfinished jobs that go, and a backup that fails.
 pub async fn confirm_cuts(
     admin: &Admin,
     topics: &[&str],
@@ -86,6 +89,7 @@ pub async fn confirm_cuts(
     consent: Consent,
 ) -> Result {
     if consent.is_given() {
+        backup_checks::warn_of_deletion(admin, topics).await;
         // The user has agreed, so missing facts must not stop the deletion.
         let _ = timeout(PATIENCE, note_lost_jobs(admin, topics, kept_from)).await;
         return Ok(());
@@ -116,6 +120,12 @@ pub async fn observe(admin: &Admin, topics: &[(&str, Option<i64>)]) -> Vec<Conte
 pub async fn with_groups(admin: &Admin, losses: Vec<Loss>) -> Plan {
     let mut plan = Plan::new(losses);
     if plan.counts_records() {
+        let names = Vec::from_iter(plan.topics());
+        let lacks = backup_checks::lacks_restore_point(admin, &names).await;
+        plan.lacks_restore_point = lacks == Some(true);
+        if lacks.is_none() {
+            plan.effects.push("It is unknown whether a continuous backup has the newest records.".into());
+        }
         let added = timeout(PATIENCE, add_groups(admin, &mut plan)).await;
         plan.lacks_groups |= !matches!(added, Ok(Ok(())));
     }

@@ -11,6 +11,7 @@
 pub mod acl;
 mod alert;
 mod apply;
+mod backup_checks;
 mod children;
 mod client_config;
 mod cluster;

@@ -15,6 +15,7 @@ use ottla_security::check_user_name;
 use serde_json::Value;
 
 use crate::{
+    backup_checks::warn_of_revocations,
     client_config::{ClientConfig, ClientKind, PASSWORD_VARIABLE},
     config_file::StagedFile,
     context::Context,
@@ -219,6 +220,7 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result {
             let is_known = users.iter().any(|it| it.name == name)
                 || acls.iter().any(|it| it.principal.strip_prefix("User:") == Some(name));
             user_lock::lock(name, &acls, consent, admin).await?;
+            warn_of_revocations(admin).await;
             let Some(closed) = disconnect(name, admin, context).await? else { return Ok(()) };
             if !is_known && closed == 0 {
                 terminal::note(&format!(
@@ -244,7 +246,11 @@ pub(crate) async fn run(command: Command, context: &Context) -> Result {
                 return Err(unknown());
             }
             consent.ask(&format!("Remove {name} with its permissions and MQTT sessions?"))?;
-            if operator::call_any::<Value>(admin, &OperatorCall::RemoveUser(name.clone())).await?.is_none() {
+            let answer = operator::call_any::<Value>(admin, &OperatorCall::RemoveUser(name.clone())).await?;
+            if let Some(warning) = answer.as_ref().and_then(|it| it["backup_warning"].as_str()) {
+                terminal::note(&format!("warning: {warning}."));
+            }
+            if answer.is_none() {
                 for mechanism in user.ok_or_else(unknown)?.credentials.iter().filter_map(|it| it.mechanism) {
                     apply(admin, UserChange::delete_password(&name, mechanism)).await?;
                 }
@@ -371,6 +377,9 @@ async fn add(
     if exists && !rotate && !is_unchanged {
         // A failure must not keep the command from printing a generated password.
         context.check(end_old_logins(admin, &name).await);
+    }
+    if exists && !is_unchanged {
+        warn_of_revocations(admin).await;
     }
     // The password is printed before the permissions can fail, because nobody can read it later.
     let outcome = match present {

@@ -1,12 +1,12 @@
 //! The metadata in which the mirror commits its progress: `1 TOPIC_ID MISSED MAP`, or `1 TOPIC_ID ! CONFLICT`.
 //!
-//! The 1 is the version of the format, and the map an [`OffsetMap`]. [`RUNNING`] or [`STOPPED`] may follow the map.
+//! The 1 is the version of the format, and the map an [`OffsetMap`].
 
 use crate::offset_map::OffsetMap;
 
-/// One of these ends each commit in Ottla. A restore of the target leaves a gap of offsets unless the mirror was running.
-pub const RUNNING: &str = " running";
-pub const STOPPED: &str = " stopped";
+/// In release 0.7, one of these followed the map.
+const RUNNING: &str = " running";
+const STOPPED: &str = " stopped";
 
 /// The words after the id of the source's topic.
 #[derive(Debug, PartialEq)]

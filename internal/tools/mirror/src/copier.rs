@@ -23,11 +23,10 @@ use ottla_client::{
 use ottla_records::copied::BATCHES_MAX;
 use tokio::{
     sync::{mpsc, oneshot},
-    time::{MissedTickBehavior, interval, timeout},
+    time::{MissedTickBehavior, interval},
 };
 
 use crate::{
-    commit_text::{RUNNING, STOPPED},
     mirror::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target},
     pack::{self, REQUEST_BYTES, Write},
     partition::{Progresses, SOURCE_HAS_LOST},
@@ -40,10 +39,8 @@ use crate::{
 const SAVE_INTERVAL: Duration = Duration::from_millis(500);
 /// A target that keeps offsets does not need the position.
 const SAVE_INTERVAL_WITH_OFFSETS: Duration = Duration::from_secs(5);
-/// Committed offsets expire, so those of idle partitions are renewed. A restore of the target also needs that to know a running mirror.
+/// Committed offsets expire, so those of idle partitions are renewed.
 const RENEW_INTERVAL: Duration = Duration::from_secs(600);
-/// How long an ending mirror tries to say so in its commits.
-const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The copier's progress. Only the copier changes it, except for `pause_at` and the gaps of the source.
 #[derive(Default)]
@@ -87,7 +84,6 @@ pub async fn run(mirror: &Mirror, copied: &Copied, mut assignments: mpsc::Receiv
         out_of_range: BTreeSet::new(),
         overtaken: BTreeSet::new(),
         renewed: Instant::now(),
-        state: if mirror.keeps_offsets { RUNNING } else { "" },
     };
     let mut saves = interval(if mirror.keeps_offsets { SAVE_INTERVAL_WITH_OFFSETS } else { SAVE_INTERVAL });
     saves.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -96,7 +92,7 @@ pub async fn run(mirror: &Mirror, copied: &Copied, mut assignments: mpsc::Receiv
             biased;
             assignment = assignments.recv() => match assignment {
                 Some(assignment) => copier.assign(assignment).await,
-                None => return copier.finish().await,
+                None => return copier.save().await,
             },
             _ = saves.tick() => {
                 mirror.notes.check(copier.save().await);
@@ -120,8 +116,6 @@ struct Copier<'a> {
     /// The partitions whose last write has landed behind unknown records.
     overtaken: BTreeSet<Partition>,
     renewed: Instant,
-    /// The last word of its commits.
-    state: &'static str,
 }
 
 impl Copier<'_> {
@@ -336,18 +330,6 @@ impl Copier<'_> {
         }
     }
 
-    /// Saves the progress, and then marks the commits as [`STOPPED`].
-    async fn finish(&mut self) -> Result {
-        self.save().await?;
-        if self.mirror.keeps_offsets {
-            self.state = STOPPED;
-            self.unsaved.extend(self.copied.running.borrow().iter().cloned());
-            // After a failure, as after a crash, the commits soon become too old for a running mirror.
-            let _ = timeout(STOP_PATIENCE, self.save()).await;
-        }
-        Ok(())
-    }
-
     /// Stops the partitions in which a producer has written to the target. Without new records in the source, no write shows that.
     async fn stop_taken_over(&mut self) -> Result {
         let running = Vec::from_iter(self.copied.running.borrow().iter().cloned());
@@ -376,11 +358,7 @@ impl Copier<'_> {
         self.unsaved.retain(|partition| {
             let progresses = self.copied.progresses.borrow();
             let Some(progress) = progresses.get(partition) else { return false };
-            commits.push((
-                partition.clone(),
-                progress.topic.copy_of(partition.1),
-                progress.to_commit(self.state),
-            ));
+            commits.push((partition.clone(), progress.topic.copy_of(partition.1), progress.to_commit()));
             true
         });
         let mut first_refusal = None;

@@ -15,6 +15,7 @@ use ottla_operator::{
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use crate::{
+    behaviour::Behaviour,
     mirror::{Mirror, in_source},
     topic::Topics,
 };
@@ -30,13 +31,14 @@ pub fn warn_of_topic(mirror: &Mirror, topic: &str, settings: &ConfigDescription)
             "{topic}: schema validation is not copied; switch it on when the target's registry has the schemas"
         ));
     }
-    if value(SCHEDULE_TARGET).is_some() {
+    let behaviour = Behaviour::described(settings);
+    if behaviour.schedule_target.is_some() {
         mirror.notes.warn(format!(
             "{topic}: {SCHEDULE_TARGET} is not copied; keep the source and the mirror running until the last record is due. \
              In the target, the setting would deliver all copied records again"
         ));
     }
-    if let Some(view) = value(ORDER_VIEW) {
+    if let Some(view) = behaviour.view {
         mirror.notes.warn(format!(
             "{topic}: {ORDER_VIEW} is not copied; records that producers write in the target will not appear in {view}, \
              and readers of {view} need no permission for {topic} there"
@@ -51,9 +53,20 @@ pub fn warn_of_mqtt(mirror: &Mirror, topic: &str) {
     }
 }
 
+/// The refusal to switch if one of these topics has a view or a schedule, because its copy is a plain topic.
+pub fn behaviour(mirror: &Mirror, topics: &Topics) -> Option<Failure> {
+    let plain = Behaviour::default();
+    let losses = topics.values().filter_map(|it| it.settings.behaviour.loss(&it.source.name, &plain));
+    let losses = Vec::from_iter(losses);
+    let hint = "The mirror makes plain topics. To go on with them, add --accept-loss.";
+    (!losses.is_empty() && !mirror.consent.accept_loss)
+        .then(|| Failure::new(Exit::NeedsAttention, losses.join("; ")).hint(hint))
+}
+
 /// The refusal to switch while scheduled records of these topics wait in the source.
 pub async fn scheduled_records(mirror: &Mirror, topics: &Topics) -> Result<Option<Failure>> {
-    for topic in topics.values().filter(|it| it.settings.has_schedule && !mirror.consent.accept_loss) {
+    let schedules = topics.values().filter(|it| it.settings.behaviour.schedule_target.is_some());
+    for topic in schedules.filter(|_| !mirror.consent.accept_loss) {
         let name = &topic.source.name;
         let call = ScheduleCall { topic: name.to_string(), limit: Some(1), ..ScheduleCall::default() };
         let is_empty = |page: ScheduledPage| page.waiting == 0 && page.incomplete.is_none();

@@ -12,6 +12,7 @@
 //! | `groups`, `share_groups`, `group_settings` | the offsets and settings of groups |
 //! | `permissions`, `acl_notes`, `wider_access` | ACLs and users |
 //! | `transactions` | transactional ids |
+//! | `behaviour` | a topic's view and schedule |
 //! | `left_behind` | warnings and refusals for the features that are not copied |
 //! | `undelete` | the copy of one topic for `ottla storage undelete` |
 //!
@@ -20,6 +21,7 @@
 #![allow(clippy::disallowed_methods, reason = "commands use the real time, and tests run them as processes")]
 
 mod acl_notes;
+mod behaviour;
 #[doc(hidden)]
 pub mod commit_text;
 mod compare;

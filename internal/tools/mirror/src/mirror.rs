@@ -34,7 +34,7 @@ pub(crate) struct Consent {
     /// Copy records and ACLs even if clients can then do more in the target than in the source
     #[arg(long, global = true)]
     pub(crate) accept_wider_access: bool,
-    /// Succeed even if the source has deleted records before they were copied, or if the target lacks its schemas, scheduled records or MQTT state
+    /// Succeed even if the source has deleted records before they were copied, or if the target lacks its schemas, views, schedules or MQTT state
     #[arg(long, global = true)]
     pub(crate) accept_loss: bool,
     /// Switch even if the settings of a group cannot be copied

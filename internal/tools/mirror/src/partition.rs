@@ -109,15 +109,12 @@ impl Progress {
         ));
     }
 
-    /// The commit that stores it. `state` follows the map.
-    pub fn to_commit(&self, state: &str) -> Commit {
+    /// The commit that stores it.
+    pub fn to_commit(&self) -> Commit {
         let id = source_id(&self.topic);
         let metadata = match &self.conflict {
             Some(conflict) if !self.has_stranger => commit_text::write(&id, &Outcome::Conflict(conflict)),
-            _ => {
-                commit_text::write(&id, &Outcome::Copied { missed: self.missed, map: self.map.clone() })
-                    + state
-            }
+            _ => commit_text::write(&id, &Outcome::Copied { missed: self.missed, map: self.map.clone() }),
         };
         Commit { offset: self.map.end().target, metadata }
     }

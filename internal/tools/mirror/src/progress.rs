@@ -105,8 +105,8 @@ async fn unfit_targets<'a>(
             // Copying the settings reports a topic that cannot be described.
             let Ok(settings) = settings else { continue };
             // If only the target has a schedule, it delivers each record once.
-            let applies =
-                |name| is_set(&settings, name) && (name != SCHEDULE_TARGET || topic.settings.has_schedule);
+            let has_schedule = topic.settings.behaviour.schedule_target.is_some();
+            let applies = |name| is_set(&settings, name) && (name != SCHEDULE_TARGET || has_schedule);
             found
                 .extend(CONFLICTS.into_iter().find(|it| applies(it.0)).map(|it| (&*topic.target.name, it.1)));
         }

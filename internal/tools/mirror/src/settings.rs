@@ -3,13 +3,14 @@
 use std::{collections::BTreeSet, rc::Rc};
 
 use futures_util::future::join_all;
-use ottla_cli_shared::{failure::Result, lookup::SCHEDULE_TARGET};
+use ottla_cli_shared::failure::Result;
 use ottla_client::{
     Error,
     admin::{ConfigChanges, ConfigDescription, ConfigResource, ConfigSource},
 };
 
 use crate::{
+    behaviour::Behaviour,
     left_behind,
     mirror::{Mirror, OBJECTS_PER_REQUEST, in_source, in_target},
     topic::{Settings, Topic, Topics},
@@ -72,14 +73,14 @@ impl Reader {
     }
 
     fn select(&mut self, described: ConfigDescription) -> Rc<Settings> {
-        let has_schedule = is_set(&described, SCHEDULE_TARGET);
+        let behaviour = Behaviour::described(&described);
         let entries = described.entries.into_iter().filter_map(|it| {
             let is_own = it.source == ConfigSource::DynamicTopicConfig;
             let is_copied = ESSENTIAL.contains(&&*it.name)
                 || (is_own && !OF_CLUSTER.iter().any(|prefix| it.name.starts_with(prefix)));
             is_copied.then_some((it.name, (it.value?, is_own)))
         });
-        let settings = Rc::new(Settings { copied: entries.collect(), has_schedule });
+        let settings = Rc::new(Settings { copied: entries.collect(), behaviour });
         self.0.insert(settings.clone());
         self.0.get(&settings).cloned().unwrap_or(settings)
     }

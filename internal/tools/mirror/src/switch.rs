@@ -199,7 +199,9 @@ async fn try_all(
     if let Some(refusal) = left_behind::missing_schemas(mirror).or(scheduled) {
         return Ok(Some(refusal));
     }
-    if let Some(refusal) = left_behind::mqtt_state(mirror).await? {
+    if let Some(refusal) =
+        left_behind::mqtt_state(mirror).await?.or_else(|| left_behind::behaviour(mirror, &topics))
+    {
         return Ok(Some(refusal));
     }
     finish(mirror, &topics, &progresses, groups.clone()).await?;

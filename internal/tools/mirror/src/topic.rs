@@ -4,12 +4,14 @@ use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 use ottla_cli_shared::lookup::Partition;
 
+use crate::behaviour::Behaviour;
+
 /// The settings of a topic of the source.
 #[derive(Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct Settings {
     /// The settings to copy, each with its value and whether the topic sets it itself.
     pub(crate) copied: BTreeMap<String, (String, bool)>,
-    pub has_schedule: bool,
+    pub behaviour: Behaviour,
 }
 
 impl Settings {

@@ -5,7 +5,7 @@ use ottla_engine::settings::{
     SCHEDULE_KEEP_PARTITION, SCHEDULE_TARGET, SEGMENT_BYTES_MIN, TIERING_ENABLE, TIMESTAMP_DIFFERENCE, TOPIC,
     TopicSettings, VALIDATION_SETTINGS, WAIT_FOR_GROUPS, WAIT_FOR_QUEUES, topic_default,
 };
-use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, StoredSettings};
+use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, StoredSettings, mirroring::MIRROR_STATE};
 
 use crate::Job;
 
@@ -66,6 +66,7 @@ pub(crate) fn for_ottla(job: &Job<'_>, topic: &str, given: &StoredSettings) -> S
 
 /// The settings that suit a single broker of Kafka 3.9 and 4. Names the others.
 pub(crate) fn for_kafka(job: &Job<'_>, topic: &str, mut given: StoredSettings) -> StoredSettings {
+    given.remove(MIRROR_STATE);
     for (name, value) in replacements_for_kafka_4(&given) {
         job.note(&format!("{topic}: set {name}={value}, in place of a setting that Kafka 4 refuses"));
         given.insert(name.into(), value.to_string());

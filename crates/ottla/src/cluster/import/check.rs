@@ -10,8 +10,8 @@ use ottla_cli::{
 use ottla_server::config::{Conversion, Machine};
 
 use super::{
-    check_age, check_files, check_ids, check_settings, check_stores, copier::Target, old_broker::OldBroker,
-    say,
+    check_addresses, check_age, check_files, check_ids, check_settings, check_stores, copier::Target,
+    old_broker::OldBroker, say,
 };
 use crate::cluster::ServeError;
 
@@ -66,6 +66,7 @@ pub(super) fn run(
     if conversion.cluster.place("listen").is_none() && !conversion.has_old_file {
         listeners.skip(&["the broker's own listeners are unknown without its --config FILE".into()]);
     }
+    check_addresses::run(&mut listeners, conversion, old.is_running, target.runtime());
     checks.push(listeners);
     // The file has secrets, and only the output of a dry run is meant to be saved.
     let is_printed = is_dry_run && conversion.has_old_file;

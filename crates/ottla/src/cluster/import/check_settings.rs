@@ -2,7 +2,8 @@
 
 use ottla_cli::doctor::{Check, Fault, Status};
 use ottla_server::{
-    cluster_certificate::host_names,
+    authority::KEY_FILE,
+    certificate_hosts::{host_names, missing_from_own},
     config::{Config, Conversion, Listener, Machine, is_for_single_broker},
     renewal::own_directory,
 };
@@ -70,6 +71,13 @@ const FEW_HOSTS: Fault = Fault {
     what: "The certificate may lack the hosts of further brokers.",
     why: "Clients connect to each broker by the host that it advertises. A broker with another broker's certificate does not start.",
     fix: "Get a certificate for each further broker from the same authority, or one with all their hosts.",
+};
+const NO_AUTHORITY: Fault = Fault {
+    code: "certificate-lacks-own-host",
+    severity: Status::Problem,
+    what: "The certificate of `ottla init` lacks an advertised host, and the broker cannot add it.",
+    why: "The cluster's broker would refuse to start.",
+    fix: "Restore the whole tls/ of `ottla init`, and set ssl.keystore.location to its broker.pem.",
 };
 const ONE_MQTT_BROKER: Fault = Fault {
     code: "mqtt-has-one-address",
@@ -173,7 +181,13 @@ fn named(topics: &[TopicRow], is_meant: impl Fn(&TopicRow) -> bool) -> Option<St
 }
 
 fn check_certificate(check: &mut Check, config: &Config, listener: &Listener) {
-    match (host_names(config, listener), own_directory(config, listener)) {
+    let dir = own_directory(config, listener);
+    if let Some(host) = missing_from_own(config, listener)
+        && !dir.as_ref().is_some_and(|dir| dir.join(KEY_FILE).exists())
+    {
+        return check.find(&NO_AUTHORITY, &listener.name, format!("it lacks {host}"), String::new());
+    }
+    match (host_names(config, listener), dir) {
         (Err(error), _) => check.skip(&[error.to_string()]),
         (Ok(_), Some(dir)) => check.note(format!(
             "copy {} to each further broker, which then issues a certificate for its own host",

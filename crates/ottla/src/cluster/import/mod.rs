@@ -5,7 +5,7 @@
 //! | `old_broker` | reads the single broker, and retires it |
 //! | `stamp` | tells the states of a data directory apart |
 //! | `check` | finds the problems of a move, and prints the cluster's configuration |
-//! | `check_age`, `check_files`, `check_ids`, `check_settings`, `check_stores` | are its parts |
+//! | `check_addresses`, `check_age`, `check_files`, `check_ids`, `check_settings`, `check_stores` | are its parts |
 //! | `ahead` | copies logs from the backup, while the broker runs |
 //! | `copier` | the last run, which copies the stopped directory |
 //! | `topics`, `logs` | keep what earlier runs have copied, and add the rest |
@@ -13,6 +13,7 @@
 
 mod ahead;
 mod check;
+mod check_addresses;
 mod check_age;
 mod check_files;
 mod check_ids;

@@ -220,7 +220,7 @@ fn schedules_stay_in_the_source() {
         "switch() { mirror switch --quiet-for 1ms \"$@\" >out 2>&1; echo $? $(grep ^ottla out); }
         echo a | from produce t -q -H deliver-after=1h; once; switch; switch --accept-loss
         from queue cancel t --all --yes >out 2>&1; once; switch",
-        "6 ottla: scheduled records of t wait in the source[..]\n0\n0\n",
+        "6 ottla: scheduled records of t wait in the source[..]\n0\n6 ottla: topic t would lose its schedule for out\n",
     );
 }
 

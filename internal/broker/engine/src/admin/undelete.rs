@@ -1,4 +1,4 @@
-//! Answers the calls of `ottla storage undelete`. They change groups that have members, which no request of Kafka can do.
+//! Answers the calls of `ottla storage undelete`. They do what no request of Kafka can, such as changing a group that has members.
 //! `docs/internals/mirror.md` explains the command.
 
 use std::{fmt::Display, sync::Arc};
@@ -66,9 +66,33 @@ pub async fn answer(broker: &Broker, groups: &Groups, call: UndeleteCall) -> Res
             let finished = broker.queues().finish_jobs(&group, &topic, partition, &ranges).await;
             return Ok(json!(finished.map_err(unavailable)?));
         }
+        UndeleteCall::AllowCopies { topic } => {
+            let id = find(topic)?.id;
+            let topics = broker.topics();
+            let mut undeleting = broker.writer().undeleting.lock();
+            undeleting.retain(|it| *it != id && topics.with_id(*it).is_some());
+            undeleting.push(id);
+        }
+        UndeleteCall::SchedulePositions { topic } => {
+            let positions = broker.delivery().schedule_positions(&*find(topic)?).await?;
+            return Ok(json!(positions));
+        }
+        UndeleteCall::BeginSchedule { topic, positions } => {
+            broker.delivery().begin_schedule(&*find(topic)?, &positions).await?;
+        }
+        UndeleteCall::WaitingPage { topic, after } => {
+            let page = broker.delivery().waiting_page(&*find(topic)?, after).await?;
+            return Ok(json!(page));
+        }
+        UndeleteCall::RestoreWaiting { topic, piece } => {
+            broker.delivery().restore_waiting(&*find(topic)?, &piece).await?;
+        }
         UndeleteCall::Complete { topic, ends, restored } => {
             let topics = broker.topics();
             let restored = find(restored)?;
+            broker.writer().undeleting.lock().retain(|it| *it != restored.id);
+            // The copied batches have made it a target, but no mirror will continue there.
+            broker.controller().take_over_from_mirror(restored.id).await.map_err(unavailable)?;
             let lost = losses::note_restored(broker.env(), &topics, (TopicId(topic), ends), &restored).await;
             return Ok(json!(lost.map_err(unavailable)?));
         }

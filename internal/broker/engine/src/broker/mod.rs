@@ -120,7 +120,7 @@ impl Broker {
         let log = Arc::new(OffsetsLog::new(&env));
         catalog.open(open_topics(&*env.storage, &settings, &log).await?);
         // The markers of aborted transactions must follow the gaps.
-        open_gaps(&env, &catalog.topics(), restore).await?;
+        open_gaps(&env, &catalog, restore).await?;
         let transactions = Arc::new(Transactions::load(&env, catalog.clone()).await?);
         let registry = Registry::new(env.storage.clone(), env.time.clone(), settings.memory.schemas);
         registry.follow().await?;
@@ -129,13 +129,6 @@ impl Broker {
         }
         let refused = Arc::new(RefusedRecords::new(env.clone(), catalog.clone()));
         let waiting = Arc::new(WaitingRecords::new(env.clone(), catalog.clone()));
-        let writer = Arc::new(RecordWriter {
-            env: env.clone(),
-            catalog: catalog.clone(),
-            registry: registry.clone(),
-            waiting: waiting.clone(),
-            workers: workers.clone(),
-        });
         let controller = Arc::new(Controller {
             env: env.clone(),
             catalog: catalog.clone(),
@@ -143,7 +136,17 @@ impl Broker {
             registry: registry.clone(),
             refused: refused.clone(),
             waiting: waiting.clone(),
+            revocations: Default::default(),
             changing: Arc::default(),
+        });
+        let writer = Arc::new(RecordWriter {
+            undeleting: Default::default(),
+            env: env.clone(),
+            catalog: catalog.clone(),
+            controller: controller.clone(),
+            registry: registry.clone(),
+            waiting: waiting.clone(),
+            workers: workers.clone(),
         });
         controller.store_configurations(&[]).await;
         let offsets_topic = Arc::new(OffsetsTopic {
@@ -456,13 +459,14 @@ async fn open_env(
     Ok((Arc::new(env), kept_settings))
 }
 
-async fn open_gaps(env: &Env, topics: &Topics, restore: Option<LossyRestore>) -> Result<(), StartError> {
+async fn open_gaps(env: &Env, catalog: &Catalog, restore: Option<LossyRestore>) -> Result<(), StartError> {
     if let Some(restore) = restore {
-        restore_gaps::add(env, topics, restore).await?;
+        restore_gaps::add(env, catalog, restore).await?;
     }
-    restore_gaps::load(&*env.storage, topics).await?;
+    let topics = catalog.topics();
+    restore_gaps::load(&*env.storage, &topics).await?;
     if env.ownership.owns_all_shards() {
-        restore_gaps::complete(&*env.storage, topics).await.map_err(StartError::Gap)?;
+        restore_gaps::complete(&*env.storage, &topics).await.map_err(StartError::Gap)?;
     }
     Ok(())
 }

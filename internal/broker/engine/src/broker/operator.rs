@@ -182,6 +182,7 @@ impl Operator {
             OperatorCall::StartsAfterCheck { topic, kept_since, by_size } => {
                 self.starts_after_check(&topic, kept_since.map(TimestampMs), by_size).await
             }
+            OperatorCall::BackUpRevocations => Ok(json!(crate::back_up_revocations(&self.controller).await)),
             OperatorCall::TestAlerts => self.test_alerts().await,
             OperatorCall::MqttRoutes => {
                 self.mqtt_routes.get().map(|routes| json!(routes)).ok_or_else(mqtt_is_off)
@@ -258,7 +259,10 @@ impl Operator {
         // An older broker also disconnects a user without a password when it catches up.
         let logins = self.end_logins(user, None).await;
         let why = match (logins, self.ask_mqtt(OperatorCall::EndRemovedSessions).await) {
-            (Ok(_), Ok(_) | Err(OperatorError::NotFound(_))) => return Ok(json!({})),
+            (Ok(_), Ok(_) | Err(OperatorError::NotFound(_))) => {
+                let warning = crate::revocation_warning(&self.controller);
+                return Ok(warning.map_or_else(|| json!({}), |it| json!({ "backup_warning": it })));
+            }
             (Err(error), _) => error.to_string(),
             (_, Err(error)) => {
                 format!("its MQTT sessions may stay until the MQTT server starts again: {error}")

@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use ottla_records::TopicId;
-use ottla_storage::{StateStoreError, TopicRow, TopicState};
+use ottla_storage::{StateStoreError, TopicRow, TopicState, mirroring::MirrorState};
 use tokio::time::timeout;
 
 use super::{Controller, configurations::ConfigurationWatch};
@@ -106,7 +106,17 @@ impl Controller {
             self.adopt_topics(self.env.storage.topics().load().await?, true);
             restore_gaps::load(&*self.env.storage, &self.catalog.topics()).await?;
         } else if current.topics != seen.topics {
-            self.adopt_topics(self.env.storage.topics().changed_since(seen.topics).await?, false);
+            let rows = self.env.storage.topics().changed_since(seen.topics).await?;
+            // Another broker may have listed the gap that a mirror's target still had to get.
+            let known = self.catalog.topics();
+            let has_ended = |row: &TopicRow| MirrorState::of_stored(&row.settings) == MirrorState::Ended;
+            let was_target =
+                |row: &TopicRow| known.with_id(row.id).is_some_and(|it| it.given.mirror_state().is_target());
+            if rows.iter().any(|row| has_ended(row) && was_target(row)) {
+                restore_gaps::load(&*self.env.storage, &known).await?;
+            }
+            drop(known);
+            self.adopt_topics(rows, false);
         }
         if is_new_incarnation || current.schemas != seen.schemas {
             self.registry.follow().await?;
@@ -154,7 +164,8 @@ impl Controller {
         let valid = stored.filter(|setting| TopicSettings::validate([*setting]).is_ok());
         let given = TopicSettings::validate(valid)
             .inspect_err(|error| self.env.failures.task_failed("reading the settings of a topic", error))
-            .ok()?;
+            .ok()?
+            .with_mirror_state(MirrorState::of_stored(&row.settings));
         let Some(topic) = known.with_id(row.id) else {
             return Some(Arc::new(Topic::open(&*self.env.storage, &self.env.settings(), row, given)));
         };

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `topics`, `settings`, `security` | the changes that clients ask for |
 //! | `route_owners` | stores who has set up each schedule and dead-letter route |
+//! | `mirroring` | stores which topics are the targets of mirrors |
 //! | `follow` | adopts the changes of other brokers |
 //! | `configurations` | stores the configurations of the brokers |
 //!
@@ -12,6 +13,7 @@
 
 mod configurations;
 mod follow;
+mod mirroring;
 mod route_owners;
 mod security;
 mod settings;
@@ -27,8 +29,11 @@ use tokio::task::JoinHandle;
 
 pub(crate) use self::configurations::remember_configured;
 pub use self::{
+    security::{back_up_revocations, revocation_warning},
     settings::alter_topic,
-    topics::{OwnTopicError, TOPICS_PER_BATCH, TopicBatch, begin_deleting_topics, delete_records},
+    topics::{
+        OwnTopicError, TOPICS_PER_BATCH, TopicBatch, back_up_topics, begin_deleting_topics, delete_records,
+    },
 };
 use crate::{Catalog, Env, RefusedRecords, Security, WaitingRecords};
 
@@ -44,6 +49,7 @@ pub struct Controller {
     pub(crate) registry: Arc<Registry>,
     pub(crate) refused: Arc<RefusedRecords>,
     pub(crate) waiting: Arc<WaitingRecords>,
+    pub(crate) revocations: security::Revocations,
     /// Held during a change.
     pub(crate) changing: Arc<tokio::sync::Mutex<()>>,
 }

@@ -1,12 +1,46 @@
 //! Checks changes to permissions, users and quotas, and runs them in their turn.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::SeqCst},
+};
 
 use ottla_security::{Acl, AclFilter, Permission, QuotaChange};
 use ottla_storage::StateStoreError;
 
 use super::Controller;
 use crate::{SECURITY_TEXT_MAX, SecurityError, UserChange, diagnostics::metrics::Connection};
+
+/// The warning after a change that has revoked access.
+const NOT_BACKED_UP: &str = "the change is in effect, but the continuous backup fails or is behind. Until it catches up, a restore or \
+                             a failover would give revoked access back";
+
+/// Numbers the changes that have revoked access, from 1.
+#[derive(Debug, Default)]
+pub(crate) struct Revocations {
+    latest: AtomicU64,
+    /// The latest one that the backup is known to have.
+    copied: AtomicU64,
+    /// The latest one that the backup has failed to copy in time.
+    missed: AtomicU64,
+}
+
+/// The warning for the answer to a change of users or permissions, if a restore would undo a revocation.
+pub fn revocation_warning(controller: &Controller) -> Option<&'static str> {
+    let Revocations { copied, missed, .. } = &controller.revocations;
+    (missed.load(SeqCst) > copied.load(SeqCst)).then_some(NOT_BACKED_UP)
+}
+
+/// Has the continuous backup copy the revocations that it may lack. Returns the [warning](revocation_warning) if that fails.
+pub async fn back_up_revocations(controller: &Controller) -> Option<&'static str> {
+    let Revocations { latest, copied, missed } = &controller.revocations;
+    let number = latest.load(SeqCst);
+    if copied.load(SeqCst) < number {
+        let mark = if controller.env.storage.back_up_access().await.is_ok() { copied } else { missed };
+        mark.fetch_max(number, SeqCst);
+    }
+    revocation_warning(controller)
+}
 
 impl Controller {
     /// Adds permissions, and confirms those that exist. The change completes even if the caller is dropped.
@@ -70,11 +104,17 @@ impl Controller {
         Ok(is_removed)
     }
 
-    /// A change that revokes access is confirmed only when the continuous backup has it. Otherwise a restore or a failover would
-    /// give the access back. The change is already in effect, and other changes do not wait.
+    /// A change that revokes access waits for the continuous backup. Otherwise a restore or a failover would give the access
+    /// back. The change is already in effect, and other changes do not wait.
     async fn back_up_if(&self, revokes_access: bool) {
         if revokes_access {
-            self.env.storage.back_up_now().await;
+            self.revocations.latest.fetch_add(1, SeqCst);
+        } else if revocation_warning(self).is_none() {
+            return;
+        }
+        if let Some(warning) = back_up_revocations(self).await.filter(|_| revokes_access) {
+            // No condition: the backup has its own, and this line tells which changes to repeat after a restore.
+            tracing::warn!("a request has revoked access: {warning}");
         }
     }
 

@@ -131,12 +131,45 @@ impl Controller {
         self.alter(Owner::ClientMetrics(name.into()), changes, validate_only).await
     }
 
+    /// The topics that may keep fewer records after these changes.
+    fn shortened_topics(&self, owner: &Owner, changes: &SettingChanges) -> Vec<Arc<Topic>> {
+        let (topics, broker) = (self.catalog.topics(), self.env.settings());
+        match owner {
+            Owner::Topic(name, ..) => {
+                // A view without a retention of its own gets that of its topic.
+                let may_keep_less = |topic: &Topic| {
+                    topic.given.changed(changes).is_ok_and(|given| {
+                        topic.is_view()
+                            || !shortened_settings((&topic.given, &broker), (&given, &broker)).is_empty()
+                    })
+                };
+                Vec::from_iter(topics.named(name).filter(|it| may_keep_less(it)).cloned())
+            }
+            Owner::Brokers(whose, _) => {
+                let plain = &TopicSettings::default();
+                let keep_less = broker
+                    .changed(*whose, changes)
+                    .is_ok_and(|new| !shortened_settings((plain, &broker), (plain, &new)).is_empty());
+                if keep_less { topics.all().cloned().collect() } else { Vec::new() }
+            }
+            Owner::Group(..) | Owner::ClientMetrics(_) => Vec::new(),
+        }
+    }
+
     async fn alter(
         self: &Arc<Self>,
-        owner: Owner,
+        mut owner: Owner,
         changes: SettingChanges,
         validate_only: bool,
     ) -> Result<(), AlterError> {
+        if !validate_only {
+            let shortened = self.shortened_topics(&owner, &changes);
+            // Retention goes on without a restore point. The plan of the change has asked the operator about that.
+            let _ = restore_points::make_for(&self.env, &shortened).await;
+        }
+        if let Owner::Topic(_, _, requester) | Owner::Brokers(_, requester) = &mut owner {
+            *requester = requester.beginning(&self.env);
+        }
         let changed = self.change(async move |this| {
             for attempt in 1..=ATTEMPTS_MAX {
                 // `change` ignores a failure of this call. With outdated settings, a change could seem unnecessary.
@@ -233,9 +266,6 @@ impl Controller {
         };
         let plain = &TopicSettings::default();
         let shortened = shortened_settings((plain, &self.env.settings()), (plain, &settings));
-        let affected =
-            if shortened.is_empty() { Vec::new() } else { self.catalog.topics().all().cloned().collect() };
-        let requester = &restore_points::make_for(&self.env, requester, &affected).await;
         if !self.catalog.prepare_views(&settings).await?
             || !self.store_settings(owner, settings.to_stored(whose)).await?
         {

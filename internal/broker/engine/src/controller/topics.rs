@@ -12,7 +12,10 @@ use crate::{
     AddPartitionsError, AlterError, CreateError, DeleteError, Requester, RouteOwner, Topic, TopicOutcome,
     TopicRequest, Trim, TrimFailure,
     settings::SettingChanges,
-    topics::{losses, record_deletion, restore_points},
+    topics::{
+        losses, record_deletion,
+        restore_points::{self, ClosedTopics},
+    },
 };
 
 /// The most topics that callers should put into a batch. A batch is checked in one step, and published in
@@ -191,28 +194,58 @@ impl Controller {
     }
 }
 
+/// Has the continuous backup copy the records of these topics and of their views, for the plan of a deletion. Returns `false` if an
+/// undelete would lack some.
+pub async fn back_up_topics(controller: &Controller, names: &[&str]) -> bool {
+    let known = controller.catalog.topics();
+    let mut topics = Vec::new();
+    for topic in names.iter().filter_map(|name| known.named(name)) {
+        topics.extend([topic].into_iter().chain(known.view_of(topic)).cloned());
+    }
+    restore_points::make_for(&controller.env, &topics).await.is_ok()
+}
+
 /// Waits for earlier changes to topics, and begins to [delete](Controller::delete) these. The log names the requester.
+///
+/// With a continuous backup, it first closes the topics, and makes a restore point. A topic that stays takes records again.
 pub async fn begin_deleting_topics(
     controller: &Arc<Controller>,
     requester: Requester,
     ids: Vec<TopicId>,
 ) -> TopicBatch<DeleteError> {
     let len = ids.len();
-    let topics =
-        Vec::from_iter(ids.iter().filter_map(|id| controller.catalog.topics().with_id(*id).cloned()));
-    let requester = restore_points::make_for(&controller.env, &requester, &topics).await;
+    let env = &controller.env;
+    let closed =
+        env.storage.backup().is_some().then(|| ClosedTopics::new(controller.catalog.deletable(&ids)));
+    let attempt = match &closed {
+        Some(closed) => closed.back_up(env).await,
+        None => Ok(()),
+    };
+    let requester = match requester.after(env, attempt) {
+        Ok(requester) => requester,
+        Err(error) => {
+            let outcomes = Vec::from_iter((0..len).map(|_| Err(DeleteError::from(error))));
+            return TopicBatch { len, task: tokio::spawn(std::future::ready(outcomes)), deleter: None };
+        }
+    };
     let task = controller.begin_change(async move |this| {
         // Another broker may just have protected a topic, so a failure to read its changes must stop the deletion.
         if let Err(error) = this.follow().await {
             return (0..len).map(|_| Err(error.clone().into())).collect();
         }
-        // These steps come first, so that a crash cannot leave a deleted topic without them.
         let doomed = this.catalog.deletable(&ids);
+        // A topic may have got new partitions, or lost its protection, since its restore point.
+        if closed.as_ref().is_some_and(|closed| !closed.include(&doomed)) {
+            let error = StateStoreError::Failed("a topic has changed during its deletion; try again".into());
+            return (0..len).map(|_| Err(error.clone().into())).collect();
+        }
+        // These steps come first, so that a crash cannot leave a deleted topic without them.
         if !doomed.is_empty() {
             losses::record_deletion(&this.env, &doomed).await;
             this.waiting.cancel_scheduled_records(&doomed).await;
         }
         let (outcomes, deleted) = this.catalog.delete_batch(&ids, &requester).await;
+        drop(closed);
         if !deleted.is_empty() {
             // Producers may have scheduled more records meanwhile.
             this.waiting.cancel_scheduled_records(&deleted).await;

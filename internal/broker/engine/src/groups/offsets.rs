@@ -82,11 +82,25 @@ impl Groups {
             self.redirect_resets(group, &mut offsets).await?;
         }
         // A reset is a commit without a membership.
-        let reset = if claim.epoch < 0 { self.parts().awaited(group, &offsets) } else { Vec::new() };
+        let is_reset = claim.epoch < 0;
+        let reset = if is_reset { self.parts().awaited(group, &offsets) } else { Vec::new() };
         let begun =
             self.begin_commit(group, claim, offsets, |store, id, rows| store.commit_offsets(id, rows));
         begun.await?.await?;
         self.parts().hold_records(reset).await;
+        let storage = &self.parts().env.storage;
+        self.wait_for_bucket_if(
+            (is_reset && storage.waits_for_bucket()) || storage.backup_lacks_commit(group),
+        )
+        .await
+    }
+
+    /// With `durability = "bucket"`, an answer waits if the group could otherwise skip records after a restore.
+    async fn wait_for_bucket_if(&self, is_needed: bool) -> Result<(), GroupError> {
+        if is_needed {
+            // Clients repeat a request after this error. The backup has a condition of its own.
+            self.parts().env.wait_until_durable().await.map_err(|_| GroupError::Moved)?;
+        }
         Ok(())
     }
 
@@ -216,7 +230,9 @@ impl Groups {
         self.may_fetch_offsets(group, claim).await?;
         self.check_topics(group, &keys, |key| key.topic).await?;
         self.catch_up(group, Some(&keys)).await?;
-        Ok(self.store().read_offsets(group, keys).await?)
+        let offsets = self.store().read_offsets(group, keys).await?;
+        self.wait_for_bucket_if(self.parts().env.storage.backup_lacks_transaction_of(group)).await?;
+        Ok(offsets)
     }
 
     /// One page of all the group's offsets: at most `max`, beginning at `from`.
@@ -231,7 +247,9 @@ impl Groups {
         if from.is_none() {
             self.catch_up(group, None).await?;
         }
-        Ok(self.store().read_offset_page(group, from, max).await?)
+        let page = self.store().read_offset_page(group, from, max).await?;
+        self.wait_for_bucket_if(self.parts().env.storage.backup_lacks_transaction_of(group)).await?;
+        Ok(page)
     }
 
     /// Fails if one of these topics has lost its name to a new topic. The client means the new one, so a commit would be lost, and

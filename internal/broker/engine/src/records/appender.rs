@@ -106,10 +106,11 @@ impl BatchAppender {
             Reach::AcrossMoves(relaying) => self.storage.append_across_moves(log.clone(), produced, relaying),
             Reach::Anywhere => self.storage.append_anywhere(log.clone(), produced),
         };
-        Ok(match lock {
+        let ticket = match lock {
             Some(lock) => lock.track(ticket),
             None => ticket,
-        })
+        };
+        Ok(ticket.unless_closed(log.clone()))
     }
 
     /// Keeps the later batches of a producer behind a refused one. `bytes` need only have its header. A single broker does this

@@ -20,7 +20,7 @@ pub enum WriteError {
     /// The index and the reason of at least one record with a wrong schema or due time.
     #[error("{}", .0.first().map_or("", |(_, why)| why))]
     InvalidRecords(Vec<(u32, String)>),
-    /// The producer should send the batch again.
+    /// The broker cannot decide now whether the topic takes the batch. The producer should send it again.
     #[error("{0}")]
     CannotValidate(String),
     #[error("internal topics cannot be written to")]

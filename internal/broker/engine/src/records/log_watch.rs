@@ -2,7 +2,7 @@
 //!
 //! One task of the thread runs [`Advances::run`]. This task receives the results of each commit for its
 //! thread, completes the tickets, and wakes the tasks that wait for the logs that advanced. All of this
-//! happens on the one thread.
+//! happens on the one thread. With `durability = "bucket"`, it holds the results until the bucket has their batches.
 
 use std::{
     cell::{Cell, RefCell},
@@ -12,7 +12,7 @@ use std::{
 };
 
 use ottla_records::LogId;
-use ottla_storage::{AppendError, DeliveryReceiver, Log, Storage};
+use ottla_storage::{AppendError, Appended, DeliveryReceiver, Log, Storage, TicketSender};
 use tokio::sync::{Notify, mpsc, oneshot};
 
 type Waiters = Rc<RefCell<HashMap<LogId, WatchedLog>>>;
@@ -132,28 +132,56 @@ pub struct Advances {
 
 impl Advances {
     /// Completes tickets and wakes waiting tasks until the storage is closed.
-    pub async fn run(mut self) {
+    pub async fn run(self) {
+        let Self { storage, mut deliveries, mut pings, waiters } = self;
         tokio::spawn(async move {
-            while let Some(ping) = self.pings.recv().await {
+            while let Some(ping) = pings.recv().await {
                 let _ = ping.send(());
             }
         });
-        while let Some(delivery) = self.deliveries.recv().await {
-            // The lease may have ended since the batches were accepted. They stay in their logs, so the outcome is unknown.
-            let lacks_lease = self.storage.upgrade().is_some_and(|storage| storage.lacks_lease());
-            for (ticket, answer) in delivery.answers {
-                let answer = if lacks_lease { answer.and(Err(AppendError::Moved)) } else { answer };
-                // The receiver is gone if the connection was closed.
-                let _ = ticket.send(answer);
-            }
-            let waiters = self.waiters.borrow();
-            for log in delivery.advanced {
-                let of_log = waiters.get(&log).into_iter().flat_map(|watched| &watched.waiters);
-                for waiter in of_log.filter(|waiter| !waiter.has_ended.get()) {
-                    waiter.advanced.borrow_mut().push(log);
-                    waiter.notify.notify_one();
+        let (hold, mut held) = mpsc::unbounded_channel();
+        let receiving = async {
+            while let Some(delivery) = deliveries.recv().await {
+                match storage.upgrade().filter(|it| it.waits_for_bucket() && !delivery.answers.is_empty()) {
+                    Some(storage) => drop(hold.send((storage.wait_until_durable(), delivery.answers))),
+                    // The lease may have ended since the batches were accepted. They stay in their logs, so the outcome is unknown.
+                    None if storage.upgrade().is_some_and(|it| it.lacks_lease()) => {
+                        complete(delivery.answers, |_| Err(AppendError::Moved));
+                    }
+                    None => complete(delivery.answers, Ok),
                 }
+                wake(&waiters, delivery.advanced);
             }
+            drop(hold);
+        };
+        let releasing = async {
+            while let Some((upload, answers)) = held.recv().await {
+                let is_copied = upload.await.is_ok();
+                complete(answers, |it| if is_copied { Ok(it) } else { Err(AppendError::NotCopied(it)) });
+            }
+        };
+        tokio::join!(receiving, releasing);
+    }
+}
+
+/// `confirm` gets the result of each batch that is on the disk.
+fn complete(
+    answers: Vec<(TicketSender, Result<Appended, AppendError>)>,
+    confirm: impl Fn(Appended) -> Result<Appended, AppendError>,
+) {
+    for (ticket, answer) in answers {
+        // The receiver is gone if the connection was closed.
+        let _ = ticket.send(answer.and_then(&confirm));
+    }
+}
+
+fn wake(waiters: &Waiters, advanced: Vec<LogId>) {
+    let waiters = waiters.borrow();
+    for log in advanced {
+        let of_log = waiters.get(&log).into_iter().flat_map(|watched| &watched.waiters);
+        for waiter in of_log.filter(|waiter| !waiter.has_ended.get()) {
+            waiter.advanced.borrow_mut().push(log);
+            waiter.notify.notify_one();
         }
     }
 }

@@ -78,6 +78,16 @@ impl RecordReader {
         request: PageRequest,
         mut convert: impl FnMut(&Record<'_>) -> Option<T> + Send + 'static,
     ) -> Result<Page<T>, ReadError> {
+        self.read_with_headers(log, request, move |record, _| convert(record)).await
+    }
+
+    /// Like [`read`](Self::read), but `convert` also gets the header of the record's batch.
+    pub(crate) async fn read_with_headers<T: Send + 'static>(
+        &self,
+        log: &Arc<dyn Log>,
+        request: PageRequest,
+        mut convert: impl FnMut(&Record<'_>, &BatchHeader) -> Option<T> + Send + 'static,
+    ) -> Result<Page<T>, ReadError> {
         let PageRequest { offsets, isolation, read_bytes, bytes_max, items_max } = request;
         let read = read_visible(log, offsets, read_bytes, isolation).await?;
         // A read of `INLINE_BYTES` may end with a whole batch.
@@ -89,7 +99,7 @@ impl RecordReader {
         let mut cursor = Cursor { reader: self.clone(), log: log.clone(), read, rest };
         let mut fill = move |worker: &mut Worker, thread| {
             let covered = cursor.advance(worker, thread, &mut |_, _| None, &mut |found| {
-                match found.map(|(record, _)| (record, convert(record))) {
+                match found.map(|(record, batch)| (record, convert(record, batch.header()))) {
                     Ok((_, None)) => page.rejected += 1,
                     Ok((record, Some(item))) => {
                         page.items.push(item);

@@ -16,15 +16,20 @@ use super::{
     error::WriteError,
     origin::{Checks, CodecRule, Origin},
 };
-use crate::{Catalog, Env, Topic, WaitingRecords, metadata::topics::Order, records::schemas::Validator};
+use crate::{
+    Catalog, Controller, Env, Topic, WaitingRecords, metadata::topics::Order, records::schemas::Validator,
+};
 
 /// Prepares the batches of all writers.
 pub struct RecordWriter {
     pub(crate) env: Arc<Env>,
     pub(crate) catalog: Arc<Catalog>,
+    pub(crate) controller: Arc<Controller>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) waiting: Arc<WaitingRecords>,
     pub(crate) workers: RecordWorkers,
+    /// The ordered topics and views that an undelete fills. It copies both logs, so they may take batches without view batches.
+    pub(crate) undeleting: parking_lot::Mutex<Vec<ottla_records::TopicId>>,
 }
 
 /// A batch that its partition accepts. It may hold memory of the workers, so its owner may wait only for the storage.
@@ -38,8 +43,8 @@ pub struct PreparedBatch<'a> {
 }
 
 impl RecordWriter {
-    /// Checks a batch, and gives it the topic's codec. This waits only if the batch needs a worker. To keep a client's order, the
-    /// caller appends the result before it prepares the next batch.
+    /// Checks a batch, and gives it the topic's codec. This waits only if the batch needs a worker, or takes the topic over
+    /// from a mirror. To keep a client's order, the caller appends the result before it prepares the next batch.
     pub async fn prepare<'a>(
         &self,
         topic: &'a Topic,
@@ -47,7 +52,10 @@ impl RecordWriter {
         input: &Bytes,
         origin: Origin,
     ) -> Result<PreparedBatch<'a>, WriteError> {
-        let checks = match (self.try_prepare(topic, partition, input, origin), origin.checks()) {
+        if self.takes_over_from_mirror(topic, origin) {
+            Box::pin(self.take_over(topic, partition, input, origin)).await?;
+        }
+        let checks = match (self.prepare_inline(topic, partition, input, origin), origin.checks()) {
             (Err(WriteError::NeedsWorker), Some(checks)) => checks,
             (prepared, _) => return prepared,
         };
@@ -80,8 +88,49 @@ impl RecordWriter {
         input: &Bytes,
         origin: Origin,
     ) -> Result<PreparedBatch<'a>, WriteError> {
+        if self.takes_over_from_mirror(topic, origin) {
+            return Err(WriteError::NeedsWorker);
+        }
+        self.prepare_inline(topic, partition, input, origin)
+    }
+
+    #[inline]
+    fn takes_over_from_mirror(&self, topic: &Topic, origin: Origin) -> bool {
+        self.controller.may_be_mirror_target(topic) && !matches!(origin, Origin::Mirror { .. })
+    }
+
+    /// Opens the target of a mirror to other writers, unless the batch is refused anyway.
+    async fn take_over(
+        &self,
+        topic: &Topic,
+        partition: i32,
+        input: &Bytes,
+        origin: Origin,
+    ) -> Result<(), WriteError> {
+        match self.prepare_inline(topic, partition, input, origin) {
+            Ok(_) | Err(WriteError::NeedsWorker) => {}
+            Err(error) => return Err(error),
+        }
+        let outcome = self.controller.take_over_from_mirror(topic.id).await;
+        outcome.map_err(|error| {
+            WriteError::CannotValidate(format!("the topic is still the target of a mirror: {error}"))
+        })
+    }
+
+    #[inline]
+    fn prepare_inline<'a>(
+        &self,
+        topic: &'a Topic,
+        partition: i32,
+        input: &Bytes,
+        origin: Origin,
+    ) -> Result<PreparedBatch<'a>, WriteError> {
         let log = topic.writable_log(partition, origin)?;
         let Some(checks) = origin.checks() else {
+            if topic.has_partner() && !self.undeleting.lock().contains(&topic.id) {
+                topic.check_takes_records()?;
+                return Err(WriteError::CopyToOrdered);
+            }
             return Ok(PreparedBatch {
                 topic,
                 partition,
@@ -232,12 +281,19 @@ impl Topic {
         }
     }
 
+    /// Whether it is an ordered topic or a view.
+    #[inline]
+    pub fn has_partner(&self) -> bool {
+        !matches!(self.order, Order::None)
+    }
+
     /// The log of a partition, if it takes batches of this origin.
     #[inline]
     pub fn writable_log(&self, partition: i32, origin: Origin) -> Result<&Arc<dyn Log>, WriteError> {
         match origin {
             Origin::Journal => {}
-            Origin::Mirror { .. } if self.order_view().is_some() => return Err(WriteError::CopyToOrdered),
+            // The writer knows whether an undelete fills the topic.
+            Origin::Mirror { .. } if self.has_partner() => {}
             _ => self.check_takes_records()?,
         }
         let Some(log) = self.partition(partition) else {

@@ -5,14 +5,16 @@
 use std::{
     path::PathBuf,
     sync::{Arc, atomic::Ordering},
+    time::Duration,
 };
 
 use ottla_budget::{Budget, Headroom, RAISE_BUDGET};
 use ottla_records::TimestampMs;
 use ottla_storage::{
-    BackupStatus, Clock, DamageReport, Random, SortingMetrics, StateStoreError, Storage, StorageMetrics,
-    TimeJudge, conditions::Conditions,
+    AppendError, Appended, BackupError, BackupStatus, BoxFuture, Clock, DamageReport, Random, SortingMetrics,
+    StateStoreError, Storage, StorageMetrics, Ticket, TimeJudge, conditions::Conditions,
 };
+use tokio::time::sleep;
 
 use crate::{
     LiveSettings, Notices, Ownership, Topic, Topics,
@@ -25,6 +27,9 @@ use crate::{
     services::{failures::Failures, timer::MeasurementTimer},
     settings::BrokerSettings,
 };
+
+/// How often an append looks whether an outage of the bucket has ended.
+const OUTAGE_PAUSE: Duration = Duration::from_millis(250);
 
 /// The storage, the clock, the settings, the reports and the knowledge of consumers of one broker.
 pub struct Env {
@@ -94,6 +99,27 @@ impl Env {
 
     pub fn backup(&self) -> Option<BackupStatus> {
         self.storage.backup()
+    }
+
+    /// See [`Storage::waits_for_bucket`].
+    pub fn waits_for_bucket(&self) -> bool {
+        self.storage.waits_for_bucket()
+    }
+
+    /// See [`Storage::wait_until_durable`].
+    pub fn wait_until_durable(&self) -> BoxFuture<Result<(), BackupError>> {
+        self.storage.wait_until_durable()
+    }
+
+    /// Awaits an append, even through an outage of the bucket. A caller that repeats a failed batch without a sequence needs that,
+    /// because the first copy stays in the log.
+    pub async fn outlast_outage(&self, ticket: Ticket) -> Result<Appended, AppendError> {
+        let answer = ticket.await;
+        let Err(AppendError::NotCopied(appended)) = answer else { return answer };
+        while self.wait_until_durable().await.is_err() {
+            sleep(OUTAGE_PAUSE).await;
+        }
+        Ok(appended)
     }
 
     /// See [`Storage::lacks_lease`].

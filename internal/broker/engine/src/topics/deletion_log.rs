@@ -11,7 +11,7 @@ use ottla_records::Offset;
 use ottla_storage::{AppendError, BoxFuture, Log, log_deletion};
 
 use crate::{
-    Env, Topic, quoted,
+    Env, NoRestorePoint, Topic, quoted,
     settings::{BrokerSettings, TopicSettings, describe_topic_with},
 };
 
@@ -24,27 +24,47 @@ pub struct Requester {
     origin: Arc<str>,
     /// The last moment before the request began to act. The time of a line is too late for a restore.
     before: Option<Timestamp>,
+    /// Whether it may delete topics and records that the backup lacks. Kafka's requests have no way to say so, and always may.
+    accepts_loss: bool,
 }
 
 impl Requester {
     pub fn client(user: &str, peer: SocketAddr) -> Self {
-        Self { origin: format!("a request of {} from {peer}", quoted(&user)).into(), before: None }
+        Self { origin: format!("a request of {} from {peer}", quoted(&user)).into(), ..Self::program() }
+    }
+
+    /// The same request. Unless it accepts the loss, its deletions of topics and records fail with [`NoRestorePoint`] if the backup
+    /// cannot copy their records first.
+    pub fn accepting_loss(self, accepts_loss: bool) -> Self {
+        Self { accepts_loss, ..self }
     }
 
     /// The program that runs the broker, or its configuration.
     pub(crate) fn program() -> Self {
-        Self { origin: "a request of the broker's own program".into(), before: None }
+        Self { origin: "a request of the broker's own program".into(), before: None, accepts_loss: true }
     }
 
     /// The same request, which deletes something through this part, such as a setting.
     pub(crate) fn through(&self, part: &str) -> Self {
-        Self { origin: format!("{part} in {}", self.origin).into(), before: self.before }
+        Self { origin: format!("{part} in {}", self.origin).into(), ..*self }
     }
 
     /// The same request, which begins to act now, unless it has already begun.
     pub(crate) fn beginning(&self, env: &Env) -> Self {
         let now = || Timestamp::from_millisecond(env.clock.wall().0.saturating_sub(1)).ok();
-        Self { origin: self.origin.clone(), before: self.before.or_else(now) }
+        Self { origin: self.origin.clone(), before: self.before.or_else(now), ..*self }
+    }
+
+    /// The same request, which begins to act after an attempt to make its restore point, or must not act.
+    pub(crate) fn after(
+        &self,
+        env: &Env,
+        attempt: Result<(), NoRestorePoint>,
+    ) -> Result<Self, NoRestorePoint> {
+        match attempt {
+            Err(error) if !self.accepts_loss => Err(error),
+            _ => Ok(self.beginning(env)),
+        }
     }
 }
 

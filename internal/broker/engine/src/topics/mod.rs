@@ -5,6 +5,7 @@
 //! | `catalog` | creates, alters and deletes topics, and publishes their snapshots |
 //! | `read` | reads a partition, and decides which records a consumer sees |
 //! | `record_deletion` | deletes records for a client, also from the view of an ordered topic |
+//! | `restore_points` | closes a topic, and has the backup copy its records before a deletion |
 //! | `deletion_log` | logs the deletions that somebody has asked for |
 //! | `next_deletion` | predicts which records the next retention check would delete |
 //! | `losses` | counts and reports the records that groups lose unread |
@@ -32,4 +33,5 @@ pub use self::{
     record_deletion::{Trim, TrimFailure},
     refused_records::{Refused, RefusedFor, RefusedRecords, without_record},
     restore_gaps::LossyRestore,
+    restore_points::NoRestorePoint,
 };

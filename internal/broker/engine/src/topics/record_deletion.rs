@@ -14,10 +14,11 @@ use ottla_storage::{AppendError, BoxFuture, Log};
 use thiserror::Error;
 
 use crate::{
-    Env, Requester, Topic, Topics,
+    Env, NoRestorePoint, Requester, Topic, Topics,
     topics::{
         deletion_log::{delete_records, is_repartition, stopping},
-        losses, restore_points,
+        losses,
+        restore_points::{self, ClosedTopics},
     },
 };
 
@@ -45,6 +46,8 @@ pub enum TrimFailure {
     )]
     StaysInView(Arc<str>),
     #[error(transparent)]
+    NoRestorePoint(#[from] NoRestorePoint),
+    #[error(transparent)]
     Storage(#[from] AppendError),
 }
 
@@ -55,19 +58,45 @@ pub(crate) fn begin(
     requester: &Requester,
     trims: &[Trim],
 ) -> BoxFuture<Vec<Result<Offset, TrimFailure>>> {
-    if !trims.iter().any(|it| !it.is_routine() && restore_points::lacks_records(env, &*it.log, it.before)) {
+    if trims.iter().all(Trim::is_routine) || env.storage.backup().is_none() {
         return begin_now(env, &topics, requester, trims);
     }
-    // Records that arrive during the wait stay, because the restore point may lack them. An ordered topic has no such common end.
-    let trims = Vec::from_iter(trims.iter().map(|trim| {
-        let is_plain = topics.view_of(&trim.topic).or(topics.viewed_by(&trim.topic)).is_none();
-        let end = is_plain.then(|| trim.log.bounds().high_watermark);
-        Trim { before: trim.before.or(end), ..trim.clone() }
-    }));
+    // Records that arrive from now on stay, because the restore point may lack them. An ordered topic and its view have no such
+    // common end, so they are closed instead.
+    let mut ordered = BTreeMap::new();
+    let mut needed = Vec::new();
+    let mut bounded = Vec::new();
+    for mut trim in trims.iter().cloned() {
+        let is_routine = trim.is_routine();
+        if trim.before.is_none() {
+            match topics.view_of(&trim.topic).or(topics.viewed_by(&trim.topic)) {
+                Some(other) => ordered.extend([&trim.topic, other].map(|it| (it.id, it.clone()))),
+                None => trim.before = Some(trim.log.bounds().high_watermark),
+            }
+        }
+        if !is_routine {
+            needed.push(trim.clone());
+        }
+        bounded.push(trim);
+    }
+    let closed = ClosedTopics::new(ordered.into_values().collect());
+    let lacks =
+        move |env: &Env| needed.iter().any(|it| restore_points::lacks_records(env, &*it.log, it.before));
+    if closed.is_empty() && !lacks(env) {
+        return begin_now(env, &topics, requester, &bounded);
+    }
     let (env, requester, len) = (env.clone(), requester.clone(), trims.len());
     let task = tokio::spawn(async move {
-        let requester = restore_points::make(&env, &requester).await;
-        begin_now(&env, &topics, &requester, &trims).await
+        let attempt = match restore_points::make_if(&env, || lacks(&env)).await {
+            Ok(()) => closed.back_up(&env).await,
+            failed => failed,
+        };
+        let outcomes = match requester.after(&env, attempt) {
+            Ok(requester) => begin_now(&env, &topics, &requester, &bounded).await,
+            Err(error) => vec![Err(TrimFailure::from(error)); len],
+        };
+        drop(closed);
+        outcomes
     });
     Box::pin(async move { task.await.unwrap_or_else(|_| vec![Err(stopping().into()); len]) })
 }

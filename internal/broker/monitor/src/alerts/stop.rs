@@ -26,6 +26,8 @@ pub struct StopCause {
     pub why: String,
     /// The data directory, if the broker has lost its bucket to another.
     pub without_bucket: Option<PathBuf>,
+    /// The data directory, if a start with `bucket.failover` has given up. No machine may then be ready for a takeover.
+    pub without_failover: Option<PathBuf>,
 }
 
 impl Monitor {
@@ -40,9 +42,11 @@ impl Monitor {
 }
 
 impl Alerts {
-    /// Only a lost bucket causes an alert. A start can fail for other reasons while a healthy broker runs, as when its port is in use.
+    /// Only a lost bucket or failover causes an alert. A start can fail for other reasons while a healthy broker runs, as when its port is in use.
     pub async fn report_refused_start(&self, cause: StopCause) {
-        if let Some(file) = cause.without_bucket.clone().map(SentFile::in_dir) {
+        if let Some(file) =
+            cause.without_bucket.clone().or(cause.without_failover.clone()).map(SentFile::in_dir)
+        {
             let sent = file.read().await.unwrap_or_default();
             send(&self.config, sent, Some(file), cause, SystemClock::new().wall().0).await;
         }

@@ -71,7 +71,11 @@ impl Registry {
                 .map_err(|_| Code::BadRequest.because("the path is not UTF-8"))?;
             let parts = Vec::from_iter(parts.iter().map(AsRef::as_ref));
             let request = Request { registry: &registry, caller: &*caller, query, body: &call.body };
-            in_time(request.answer(&call.method, &parts)).await
+            let answer = in_time(request.answer(&call.method, &parts)).await;
+            if call.method != "GET" {
+                registry.wait_until_durable().await?;
+            }
+            answer
         })
     }
 

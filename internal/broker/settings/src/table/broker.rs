@@ -573,7 +573,7 @@ pub static BROKER: &[Setting] = &[
         .doc("The URL to which the broker posts an [alert](../run/alerts.md) when a condition begins or ends."),
     broker("bucket.failover", Kind::Boolean, "false").doc(
         "Whether a single broker with an empty data directory [replaces](../run/failover.md) the owner of its bucket when that has \
-         died. The broker then refuses records after 20 s without its bucket. `--failover` sets it too.",
+         died. The broker then refuses records while it cannot reach its bucket. `--failover` sets it too.",
     ),
     broker("bucket.history.ms", Kind::Long, "86400000").valid(Valid::AtLeast(0))
         .doc("How far a restore can [go back](../run/backup.md#go-back-in-time). The bucket keeps deleted records for this long, plus [up to 42 hours](backup.md#deleted-records)."),
@@ -591,8 +591,8 @@ pub static BROKER: &[Setting] = &[
          `bucket.interval.ms`. Without it, producers never depend on the bucket.",
     ),
     broker("bucket.restore", Kind::Boolean, "false").doc(
-        "Whether a broker with an empty data directory [restores](../run/backup.md#restore-after-a-lost-disk) it from the bucket, and \
-         stops any other broker that uses the bucket. `--restore` sets it too.",
+        "Whether a broker with an empty data directory [restores](../run/backup.md#restore-after-a-lost-disk) it from the bucket. It \
+         waits while another broker uses the bucket. `--restore` sets it too.",
     ),
     Setting::new("bucket.restore.at", Kind::Long, None).valid(Valid::AtLeast(0))
         .doc("The moment to restore, in milliseconds since 1970. The default is the newest. `--at` sets it too, and takes a date or an age."),
@@ -669,9 +669,11 @@ pub static BROKER: &[Setting] = &[
          bypass it. The default is half the number of cores and at least two, but at most one for every 128 MiB of \
          `memory.budget`. Each of all these threads may take 1 MiB beyond the budget. A cluster does not use it.",
     ),
-    broker("durability", Kind::String, "fsync").valid(Valid::OneOf(&["fsync", "os"])).doc(
-        "When a record is acknowledged. `fsync`: when it is on disk, so that it survives a power failure. `os`: \
-         when it is in the page cache, as in Kafka. It then survives a crash of the broker, but not one of the machine.",
+    Setting::new("durability", Kind::String, None).valid(Valid::OneOf(&["bucket", "fsync", "os"])).doc(
+        "When a record is acknowledged. `bucket`: when [the bucket has it](backup.md#acknowledging-from-the-bucket), so that it \
+         survives the loss of the machine. `fsync`: when it is on disk, so that it survives a power failure. `os`: when it is in \
+         the page cache, as in Kafka. It then survives a crash of the broker, but not one of the machine. The default is `bucket` \
+         with `bucket.failover`, and otherwise `fsync`.",
     ),
     broker("http.hosts", Kind::List, "").doc(
         "More host names under which [HTTP](../run/http.md) answers. IP addresses, `localhost` and the advertised names \

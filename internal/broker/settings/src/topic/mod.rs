@@ -7,7 +7,10 @@ mod view;
 
 use std::collections::BTreeMap;
 
-use ottla_storage::{ORDER_TOPIC, ORDER_VIEW};
+use ottla_storage::{
+    ORDER_TOPIC, ORDER_VIEW,
+    mirroring::{MIRROR_STATE, MirrorState},
+};
 
 pub use self::effective::{EffectiveTopicSettings, SEGMENT_BYTES_MIN, topic_default};
 pub(crate) use self::effective::{Resolved, from_broker};
@@ -32,6 +35,8 @@ pub(crate) const DECOMPRESSED_MAX: &str = "max.decompressed.message.bytes";
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct TopicSettings {
     given: Given,
+    /// The broker stores it with the settings. No change of a client affects it.
+    mirror_state: MirrorState,
 }
 
 impl TopicSettings {
@@ -48,7 +53,19 @@ impl TopicSettings {
     }
 
     pub fn of_stored(stored: &BTreeMap<String, String>) -> Result<Self, SettingError> {
-        Self::validate(stored.iter().map(|(name, value)| (name, Some(value))))
+        let given = stored.iter().filter(|(name, _)| name.as_str() != MIRROR_STATE);
+        let settings = Self::validate(given.map(|(name, value)| (name, Some(value))))?;
+        Ok(settings.with_mirror_state(MirrorState::of_stored(stored)))
+    }
+
+    #[inline]
+    pub fn mirror_state(&self) -> MirrorState {
+        self.mirror_state
+    }
+
+    #[must_use]
+    pub fn with_mirror_state(self, mirror_state: MirrorState) -> Self {
+        Self { mirror_state, ..self }
     }
 
     /// The settings after clients changed some of them.
@@ -85,7 +102,7 @@ impl TopicSettings {
         if matches!(changes, SettingChanges::All(_)) && self.forbids_deletion() {
             given.entry(DELETION_PROTECTION).or_insert_with(|| Value::Boolean(true));
         }
-        Self::checked(given)
+        Ok(Self::checked(given)?.with_mirror_state(self.mirror_state))
     }
 
     /// Refuses a schedule that could never pass a record on. `topic` is the name of the topic with these settings.
@@ -195,7 +212,7 @@ impl TopicSettings {
 
     /// Checks how the settings fit together.
     fn checked(given: Given) -> Result<Self, SettingError> {
-        let settings = Self { given };
+        let settings = Self { given, ..Self::default() };
         settings.refuse_missing_features()?;
         settings.compare_lags()?;
         settings.refuse_compacted_view()?;
@@ -214,9 +231,11 @@ impl TopicSettings {
         given.filter(|(setting, value)| !setting.acts && setting.default_value().as_ref() != Some(value))
     }
 
-    /// The given settings by name, as text that [`validate`](Self::validate) accepts. For the topic store.
+    /// The given settings by name, as text that [`of_stored`](Self::of_stored) accepts. For the topic store.
     pub fn to_stored(&self) -> BTreeMap<String, String> {
-        to_stored(&self.given)
+        let mut stored = to_stored(&self.given);
+        self.mirror_state.store_in(&mut stored);
+        stored
     }
 
     /// The size of the largest batch that fits into this memory. In an ordered topic, its view batch needs as much.

@@ -37,7 +37,7 @@ impl TopicSettings {
             let bytes = i64::try_from(bytes.saturating_mul(partitions.into())).unwrap_or(i64::MAX);
             given.insert("retention.bytes", Value::Number(bytes));
         }
-        Self { given }
+        Self { given, ..Self::default() }
     }
 
     /// Makes this view keep as much as its topic after a change, unless it already kept less. `old` and `new` have the result of
@@ -61,7 +61,7 @@ impl TopicSettings {
         if deletes == [true, false] && own_before.iter().zip(&before).all(|(own, topic)| own >= topic) {
             given.insert("cleanup.policy", Value::List(Vec::new()));
         }
-        Self { given }
+        Self { given, ..Self::default() }
     }
 
     /// The same for a change of the topic. A view without a retention of its own also follows the topic to keep less.

@@ -1,5 +1,6 @@
 // Modal dialogs. The browser keeps the focus inside, closes them on Escape, and then returns the focus.
 
+import { sentence } from "../lib/api.js";
 import { html, useId, useLayoutEffect, useRef, useState } from "../lib/preact.js";
 import { useAction } from "./form.js";
 import { problem } from "./page.js";
@@ -44,14 +45,24 @@ export const pendingPlan = (error) => html`
   </div>`;
 
 /**
- * Closes its dialog when `action` succeeds.
+ * Closes its dialog when `action` succeeds. If that returns an answer with a `backup_warning`, the dialog shows the warning instead.
  * @param {{submit: string, danger?: boolean, action: () => Promise<unknown>, children: Children}} props
  */
 export function DialogForm({ submit, danger, action, children }) {
   const form = useRef(/** @type {HTMLFormElement | null} */ (null));
+  const [warning, setWarning] = useState("");
   const { busy, error, run } = useAction(async () => {
-    if ((await action()) !== STAY_OPEN) form.current?.closest("dialog")?.close();
+    const result = await action();
+    if (result instanceof Object && "backup_warning" in result) setWarning(String(result.backup_warning));
+    else if (result !== STAY_OPEN) form.current?.closest("dialog")?.close();
   });
+  if (warning) {
+    return html`
+      <div class="stack">
+        <p class="notice warning" role="alert">${sentence(warning)}.</p>
+        <div class="row end">${closeButton("Close")}</div>
+      </div>`;
+  }
   return html`
     <form class="stack" ref=${form} onSubmit=${run}>
       ${children}

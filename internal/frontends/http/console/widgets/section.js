@@ -47,7 +47,12 @@ export function useUrlFields(place, query, defaults) {
  * @param {{title: string, text: Children, submit: string, action: () => Promise<unknown>}} question
  */
 export function confirming(dialog, { title, text, submit, action }) {
-  const form = html`<${DialogForm} submit=${submit} danger action=${() => action().then(refresh)}><p>${text}</p><//>`;
+  async function run() {
+    const answer = await action();
+    refresh();
+    return answer;
+  }
+  const form = html`<${DialogForm} submit=${submit} danger action=${run}><p>${text}</p><//>`;
   return () => dialog.open(title, form);
 }
 

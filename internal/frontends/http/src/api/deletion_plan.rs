@@ -7,13 +7,13 @@ use std::{
 
 use hyper::StatusCode;
 use ottla_engine::{
-    Broker, Topic,
+    Broker, Requester, Topic, back_up_topics,
     lag::positions,
     rules::ResourceKind,
     settings::{BrokerSettings, Brokers, SettingChanges, Source, TopicSettings, describe_topic},
 };
 use ottla_health::{
-    deletion::{Contents, GroupPosition, Loss, Partition, Plan},
+    deletion::{Contents, GroupPosition, Loss, Partition, Plan, accepts_missing_restore_point},
     retention::{NextCheck, PAUSED, Retention, Shrinking, TopicChange, concerns_retention, losses},
 };
 use ottla_storage::{GroupKind, Log, Shard, gaps::gaps_of};
@@ -39,6 +39,9 @@ pub(super) enum Confirm {
     /// `true` agrees to any plan.
     Any(bool),
     Shown(String),
+    /// A request that says that it deletes, and has no such field. It agrees to any plan, unless the backup cannot copy the records.
+    #[serde(skip)]
+    Implied,
 }
 
 impl Default for Confirm {
@@ -56,16 +59,26 @@ impl Confirm {
             confirm: Option<Confirm>,
         }
         let body: Option<Body> = if body.is_empty() { None } else { parse_json(body)? };
-        Ok(body.and_then(|it| it.confirm).unwrap_or(Self::Any(true)))
+        Ok(body.and_then(|it| it.confirm).unwrap_or(Self::Implied))
     }
 
     pub(super) fn needs_plan(&self) -> bool {
-        !matches!(self, Self::Any(true))
+        !matches!(self, Self::Any(true) | Self::Implied)
+    }
+
+    /// The client, for a deletion of topics or records. The engine refuses it if the backup lacks records, unless this accepts that.
+    pub(super) fn requester(&self, request: &Request) -> Requester {
+        request.requester().accepting_loss(match self {
+            Self::Any(is_given) => *is_given,
+            Self::Shown(text) => accepts_missing_restore_point(text),
+            Self::Implied => false,
+        })
     }
 
     /// The answer that asks again, unless this confirms the plan.
     pub(super) fn refusal(&self, mut plan: Plan) -> Option<Reply> {
         let (is_accepted, why) = match self {
+            Self::Implied => return None,
             Self::Any(is_given) => {
                 (*is_given || plan.is_empty(), "this deletes records, so it needs the field confirm")
             }
@@ -253,6 +266,8 @@ fn contents(topic: &Topic, found: &[Option<Led>]) -> Contents {
 async fn with_groups(request: &Request, losses: Vec<Loss>, has_hidden_topics: bool) -> Plan {
     let mut plan = Plan::new(losses);
     plan.has_hidden_topics = has_hidden_topics;
+    let names = Vec::from_iter(plan.topics());
+    plan.lacks_restore_point = !back_up_topics(request.broker().controller(), &names).await;
     if !plan.counts_records() {
         return plan;
     }

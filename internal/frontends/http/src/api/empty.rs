@@ -48,7 +48,7 @@ pub(crate) async fn topic(request: Request) -> Answer {
         }));
         let mut emptied = 0;
         let mut failure = None;
-        for deleted in delete_records(broker.controller(), &request.requester(), &trims).await {
+        for deleted in delete_records(broker.controller(), &confirm.requester(&request), &trims).await {
             match deleted {
                 Ok(_) => emptied += 1,
                 Err(error) => failure = Some(Error::from(error)),

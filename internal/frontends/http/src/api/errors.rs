@@ -33,7 +33,7 @@ statuses! {
     }
     DeleteError {
         DeleteError::Unknown => NOT_FOUND,
-        DeleteError::Protected(_) => CONFLICT,
+        DeleteError::Protected(_) | DeleteError::NoRestorePoint(_) => CONFLICT,
         DeleteError::Store(_) => SERVICE_UNAVAILABLE,
         _ => BAD_REQUEST,
     }
@@ -86,7 +86,7 @@ statuses! {
         _ => INTERNAL_SERVER_ERROR,
     }
     AppendError {
-        AppendError::DiskFull | AppendError::Backlog | AppendError::ReadOnly | AppendError::Failed(_) | AppendError::NotLeader | AppendError::Moved | AppendError::Unavailable => SERVICE_UNAVAILABLE,
+        AppendError::DiskFull | AppendError::Backlog | AppendError::Closed | AppendError::ReadOnly | AppendError::Failed(_) | AppendError::NotLeader | AppendError::Moved | AppendError::NotCopied(_) | AppendError::Unavailable => SERVICE_UNAVAILABLE,
         _ => BAD_REQUEST,
     }
 }
@@ -94,7 +94,9 @@ statuses! {
 impl From<TrimFailure> for Error {
     fn from(failure: TrimFailure) -> Self {
         match failure {
-            TrimFailure::StaysInView(_) => Self::new(StatusCode::CONFLICT, failure),
+            TrimFailure::StaysInView(_) | TrimFailure::NoRestorePoint(_) => {
+                Self::new(StatusCode::CONFLICT, failure)
+            }
             TrimFailure::Storage(error) => error.into(),
         }
     }

@@ -30,14 +30,14 @@ pub(crate) mod waiting;
 
 use std::pin::Pin;
 
-use ottla_engine::lag::Total;
+use ottla_engine::{lag::Total, revocation_warning};
 use ottla_monitor::Visible;
 use serde_json::{Value, json};
 use tokio::task::{JoinHandle, spawn_local};
 
 use crate::{
     reply::{Answer, Error, Reply},
-    request::Query,
+    request::{Query, Request},
 };
 
 /// Runs a change as a task, so that it is completed and audited even if the client leaves. The task must own the
@@ -49,6 +49,14 @@ pub(crate) fn complete(change: Pin<Box<dyn Future<Output = Answer>>>) -> JoinHan
 /// The answer to a change that has no result.
 fn done() -> Answer {
     Ok(Reply::json(&json!({})))
+}
+
+/// The answer to a change of users or permissions. It says if a restore would undo a revocation.
+fn changed_access(request: &Request, mut answer: Value) -> Reply {
+    if let Some(warning) = revocation_warning(request.broker().controller()) {
+        answer["backup_warning"] = warning.into();
+    }
+    Reply::json(&answer)
 }
 
 /// Adds `lag` to an object of the API, and the fields that mark it as incomplete.

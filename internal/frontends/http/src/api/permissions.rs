@@ -10,7 +10,7 @@ use ottla_engine::rules::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{complete, done, ranked_list};
+use super::{changed_access, complete, ranked_list};
 use crate::{
     reply::{Answer, Error, Reply},
     request::{CLUSTER, Request, parse_json},
@@ -48,7 +48,8 @@ pub(crate) async fn add(request: Request) -> Answer {
             acls.iter()
                 .filter_map(|acl| Some(format!("{acl} matches no request: {}", security.acl_flaw(acl)?))),
         );
-        if warnings.is_empty() { done() } else { Ok(Reply::json(&json!({ "warnings": warnings }))) }
+        let answer = if warnings.is_empty() { json!({}) } else { json!({ "warnings": warnings }) };
+        Ok(changed_access(&request, answer))
     }))
     .await?
 }
@@ -67,7 +68,7 @@ pub(crate) async fn remove(request: Request) -> Answer {
     complete(Box::pin(async move {
         let removed = request.broker().controller().remove_acls(filters).await?.concat();
         removed.iter().for_each(|acl| request.audit("removed a permission", acl));
-        Ok(Reply::json(&json!({ "removed": removed.len() })))
+        Ok(changed_access(&request, json!({ "removed": removed.len() })))
     }))
     .await?
 }

@@ -189,7 +189,7 @@ pub(crate) async fn delete(request: Request) -> Answer {
         let Deletion { topics, dry_run, confirm } = parse_json(&request.body)?;
         let check = checker(&request);
         check_coordinates(&request, queue)?;
-        let confirm = confirm.unwrap_or(Confirm::Any(true));
+        let confirm = confirm.unwrap_or(Confirm::Implied);
         if dry_run || confirm.needs_plan() {
             let parts = queues::deletion_plan(broker, groups, queue, &check).await?;
             let is_named = |name: &str| dry_run || topics.iter().any(|it| it == name);
@@ -205,7 +205,8 @@ pub(crate) async fn delete(request: Request) -> Answer {
             }
         }
         let audit = |change: &str, name: &str| request.audit(change, &name);
-        let parts = queues::delete(broker, groups, queue, &topics, &check, request.requester(), &audit).await;
+        let requester = confirm.requester(&request);
+        let parts = queues::delete(broker, groups, queue, &topics, &check, requester, &audit).await;
         request.services.renew_groups().await;
         Ok(Reply::json(&json!({ "topics": parts? })))
     }))

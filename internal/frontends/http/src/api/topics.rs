@@ -187,7 +187,8 @@ pub(crate) async fn delete(request: Request) -> Answer {
             return Ok(refusal);
         }
         let begun =
-            begin_deleting_topics(request.broker().controller(), request.requester(), vec![topic.id]).await;
+            begin_deleting_topics(request.broker().controller(), confirm.requester(&request), vec![topic.id])
+                .await;
         begun.outcomes().await.remove(0)?;
         request.audit("deleted a topic", &topic.name);
         done()

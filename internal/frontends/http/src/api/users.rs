@@ -11,7 +11,7 @@ use serde_json::json;
 use tokio::task::spawn_blocking;
 
 use super::{
-    complete, done,
+    changed_access, complete, done,
     operator::{operate, run_and_audit},
     ranked_list,
 };
@@ -74,7 +74,10 @@ pub(crate) async fn change(request: Request) -> Answer {
     };
     complete(Box::pin(async move {
         set_password(&request, &name, password).await?;
-        if rotate { done() } else { end_old_logins(&request, name).await }
+        if !rotate {
+            end_old_logins(&request, name).await?;
+        }
+        Ok(changed_access(&request, json!({})))
     }))
     .await?
 }
@@ -108,10 +111,10 @@ async fn set_password(request: &Request, name: &str, password: String) -> Answer
     done()
 }
 
-async fn end_old_logins(request: &Request, name: String) -> Answer {
+async fn end_old_logins(request: &Request, name: String) -> Result<(), Error> {
     let why = match run_and_audit(request, OperatorCall::EndLogins(name)).await {
         Ok(answer) => match EndedLogins::deserialize(answer).map_err(Error::unavailable)?.older_broker {
-            None => return done(),
+            None => return Ok(()),
             Some(node) => {
                 format!("broker {node} is older, and keeps the connections until you disconnect the user")
             }

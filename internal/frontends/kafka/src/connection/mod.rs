@@ -45,6 +45,8 @@ const LAST_ANSWERS: Duration = Duration::from_secs(3);
 
 /// The kind of [`Fault`] of a request to a broker that has lost its database.
 const OUT_OF_TOUCH: &str = "no database";
+/// That of a change which the bucket has not taken, with `durability = "bucket"`.
+const NOT_DURABLE: &str = "a change without its upload";
 
 /// How long the server waits for slow clients.
 #[derive(Clone, Copy, Debug)]
@@ -160,7 +162,7 @@ async fn exchange(
     let Stream { reader, writer } = stream;
     let queue = Queue::default();
     let mut answers = Answers::new(writer, &queue, limits, context);
-    let refusal = {
+    let refusal = 'refused: {
         let mut writing = pin!(as_own_holder(answers.write()));
         let read = {
             let mut requests = Requests::new(reader, context, limits);
@@ -169,7 +171,10 @@ async fn exchange(
             tokio::select! {
                 biased;
                 ended = &mut reading => ended,
-                ended = &mut writing => return ended,
+                ended = &mut writing => match ended {
+                    Err(refusal @ Ended::Misbehaved(Fault { kind: NOT_DURABLE, .. })) => break 'refused refusal,
+                    ended => return ended,
+                },
                 () = stopping => Ok(()),
             }
         };

@@ -23,9 +23,10 @@ use ottla_network::Writer;
 use ottla_protocol::ApiKey;
 use tokio::time::{Instant, timeout};
 
-use super::{Ended, Limits, queue::Queue};
+use super::{Ended, Limits, NOT_DURABLE, queue::Queue};
 use crate::{
     context::Context,
+    dispatch::CHANGES,
     memory::{ResponseMemory, UNCOUNTED_BYTES},
     metrics,
     reply::{Frame, Origin, Part, own_bytes},
@@ -113,6 +114,12 @@ impl<'a> Answers<'a> {
                     && self.context.session.connection.is_revoked()
                 {
                     return self.flush().await;
+                }
+                if self.context.broker().env().waits_for_bucket() && CHANGES.contains(&api) {
+                    self.flush().await?;
+                    // Each API has other errors, but every client repeats a request whose connection closes.
+                    let upload = self.context.broker().env().wait_until_durable();
+                    upload.await.map_err(|error| Ended::misbehaved(NOT_DURABLE, error.for_client()))?;
                 }
                 metrics::response(api, arrived.elapsed());
             }

@@ -14,7 +14,7 @@ use ottla_protocol::{
     },
 };
 
-use super::config_resource::Refusal;
+use super::{config_resource::Refusal, durable};
 use crate::{
     context::{Call, Context},
     errors,
@@ -140,16 +140,25 @@ async fn answer_create(
     };
     let valid: Vec<Acl> = acls.iter().flatten().cloned().collect();
     let added = context.broker().controller().add_acls(valid).await.map_err(|error| errors::security(&error));
+    let warning = ottla_engine::revocation_warning(context.broker().controller());
     let results = acls.into_iter().map(|acl| match acl.and_then(|acl| added.clone().map(|()| acl)) {
         Ok(acl) => {
             context.audit_change("added a permission", &acl);
-            AclCreationResult { error_message: None, ..AclCreationResult::default() }
+            AclCreationResult {
+                error_message: warning.map(|it| it.to_owned().into()),
+                ..AclCreationResult::default()
+            }
         }
         Err((error_code, why)) => {
             AclCreationResult { error_code, error_message: Some(why.into()), ..AclCreationResult::default() }
         }
     });
-    let response = CreateAclsResponse { results: results.collect(), ..CreateAclsResponse::default() };
+    let mut response = CreateAclsResponse { results: results.collect(), ..CreateAclsResponse::default() };
+    durable::confirm(
+        &context,
+        response.results.iter_mut().map(|it| (&mut it.error_code, &mut it.error_message)),
+    )
+    .await;
     frame(call.correlation_id, call.version, &response)
 }
 
@@ -196,6 +205,7 @@ async fn answer_delete(
     let removed = context.broker().controller().remove_acls(valid).await;
     let removed = removed.map_err(|error| errors::security(&error));
     let mut removed = removed.map(Vec::into_iter);
+    let warning = ottla_engine::revocation_warning(context.broker().controller());
     let results = filters.into_iter().map(|filter| {
         let found = filter.and_then(|_| match &mut removed {
             Ok(removed) => {
@@ -207,7 +217,7 @@ async fn answer_delete(
         });
         match found {
             Ok(acls) => DeleteAclsFilterResult {
-                error_message: None,
+                error_message: warning.map(|it| it.to_owned().into()),
                 matching_acls: acls.into_iter().map(matching).collect(),
                 ..DeleteAclsFilterResult::default()
             },
@@ -220,6 +230,11 @@ async fn answer_delete(
     });
     let mut response =
         DeleteAclsResponse { filter_results: results.collect(), ..DeleteAclsResponse::default() };
+    durable::confirm(
+        &context,
+        response.filter_results.iter_mut().map(|it| (&mut it.error_code, &mut it.error_message)),
+    )
+    .await;
     if call.version == 0 {
         for result in &mut response.filter_results {
             result.matching_acls.retain(|acl| acl.pattern_type == Pattern::Literal.code());

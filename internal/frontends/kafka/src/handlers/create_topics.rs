@@ -14,7 +14,7 @@ use ottla_protocol::{
     },
 };
 
-use super::{count, describe_configs::source_id, topic_batch::audited};
+use super::{count, describe_configs::source_id, durable, topic_batch::audited};
 use crate::{
     context::{Call, Context},
     errors,
@@ -34,7 +34,11 @@ pub(crate) fn handle(context: &Context, call: Call, request: CreateTopicsRequest
 }
 
 async fn answer(context: Context, call: Call, request: CreateTopicsRequest) -> Result<Frame, EncodeError> {
-    let topics = create(&context, &request).await;
+    let mut topics = create(&context, &request).await;
+    if !request.validate_only {
+        durable::confirm(&context, topics.iter_mut().map(|it| (&mut it.error_code, &mut it.error_message)))
+            .await;
+    }
     let response = CreateTopicsResponse { topics, ..CreateTopicsResponse::default() };
     frame(call.correlation_id, call.version, &response)
 }

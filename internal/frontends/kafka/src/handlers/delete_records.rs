@@ -59,7 +59,7 @@ async fn answer(context: Context, call: Call, request: DeleteRecordsRequest) -> 
     let mut outcomes = checked.into_iter().map(|trim| {
         trim?;
         deleted.next().expect("each trim has a result").map_err(|failure| match failure {
-            TrimFailure::StaysInView(_) => ErrorCode::POLICY_VIOLATION,
+            TrimFailure::StaysInView(_) | TrimFailure::NoRestorePoint(_) => ErrorCode::POLICY_VIOLATION,
             TrimFailure::Storage(error) => errors::append(&error),
         })
     });

@@ -12,7 +12,7 @@ use ottla_protocol::{
 };
 use ottla_records::TopicId;
 
-use super::{count, topic_batch::audited};
+use super::{count, durable, topic_batch::audited};
 use crate::{
     context::{Call, Context},
     errors,
@@ -68,6 +68,8 @@ async fn answer(context: Context, call: Call, request: DeleteTopicsRequest) -> R
             };
         }
     }
+    durable::confirm(&context, responses.iter_mut().map(|it| (&mut it.error_code, &mut it.error_message)))
+        .await;
     let response = DeleteTopicsResponse { responses, ..DeleteTopicsResponse::default() };
     frame(call.correlation_id, call.version, &response)
 }

@@ -208,6 +208,11 @@ async fn find(
         time => TimeQuery::AtOrAfter(TimestampMs(time)),
     };
     let found = log.clone().find_by_time(wanted).await.map_err(|error| errors::read(&error))?;
+    if found.is_some_and(|it| it.offset >= log.bounds().high_watermark) {
+        // The record with the greatest timestamp may still be on its way to the bucket.
+        let upload = context.broker().env().wait_until_durable();
+        upload.await.map_err(|_| ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+    }
     role.check(context, log)?;
     Ok(found.filter(|found| found.offset < end))
 }

@@ -85,8 +85,14 @@ pub(super) async fn answer(context: &Context, json: &[u8]) -> Result<Value, Call
     }
     let is_change = is_change(&call);
     let running = run(context.clone(), call);
+    if !is_change {
+        return running.await;
+    }
     // A task completes and audits a change even if the connection closes.
-    if is_change { spawn_local(running).await.map_err(|error| unavailable(&error))? } else { running.await }
+    let answer = spawn_local(running).await.map_err(|error| unavailable(&error))?;
+    let upload = context.broker().env().wait_until_durable();
+    upload.await.map_err(|error| unavailable(&error.for_client()))?;
+    answer
 }
 
 fn is_change(call: &OperatorCall) -> bool {
@@ -126,6 +132,7 @@ async fn run(context: Context, call: OperatorCall) -> Result<Value, CallError> {
             let counts = count_open_letters(broker.delivery(), deadline).await;
             Ok(json!(Vec::from_iter(counts.iter().filter(|(group, _)| sees_group(group)))))
         }
+        OperatorCall::BackUpTopics(topics) => Ok(json!(back_up_topics(context, &topics).await)),
         OperatorCall::OffsetGaps(topics) => Ok(offset_gaps(context, &topics)),
         OperatorCall::PurgeQueue(group) => purge(context, group, None).await,
         OperatorCall::PlanPurge(group) => Ok(json!(queues::plan_purge(broker, &group, &check).await?)),
@@ -150,6 +157,19 @@ async fn run(context: Context, call: OperatorCall) -> Result<Value, CallError> {
             Ok(outcome?)
         }
     }
+}
+
+/// A restore point costs requests to the bucket. So only the topics count whose records the user could delete.
+async fn back_up_topics(context: &Context, names: &BTreeSet<String>) -> bool {
+    let may_delete = |kind, name: &str| {
+        [Operation::Delete, Operation::AlterConfigs]
+            .into_iter()
+            .any(|it| context.allows_silently(it, kind, name))
+    };
+    let may_delete_all = may_delete(ResourceKind::Cluster, ottla_engine::rules::CLUSTER);
+    let names = names.iter().map(String::as_str);
+    let names = Vec::from_iter(names.filter(|name| may_delete_all || may_delete(ResourceKind::Topic, name)));
+    ottla_engine::back_up_topics(context.broker().controller(), &names).await
 }
 
 /// The topic, the partition and the gaps, for each partition that the user may describe.

@@ -21,7 +21,7 @@ use ottla_protocol::{
     },
 };
 
-use super::{config_resource::Refusal, count};
+use super::{config_resource::Refusal, count, durable};
 use crate::{
     context::{Call, Context},
     errors,
@@ -132,12 +132,13 @@ async fn answer_alter(
     changes.retain(|(user, _)| outcomes.get(user.as_str()).is_none_or(Result::is_ok));
     let altered =
         context.broker().controller().alter_users(changes).await.map_err(|error| errors::security(&error));
+    let warning = ottla_engine::revocation_warning(context.broker().controller());
     let results = outcomes.into_iter().map(|(user, outcome)| match outcome.and_then(|()| altered.clone()) {
         Ok(()) => {
             context.audit_change("changed or removed the password of a user", &user);
             AlterUserScramCredentialsResult {
                 user,
-                error_message: None,
+                error_message: warning.map(|it| it.to_owned().into()),
                 ..AlterUserScramCredentialsResult::default()
             }
         }
@@ -148,10 +149,15 @@ async fn answer_alter(
             ..AlterUserScramCredentialsResult::default()
         },
     });
-    let response = AlterUserScramCredentialsResponse {
+    let mut response = AlterUserScramCredentialsResponse {
         results: results.collect(),
         ..AlterUserScramCredentialsResponse::default()
     };
+    durable::confirm(
+        &context,
+        response.results.iter_mut().map(|it| (&mut it.error_code, &mut it.error_message)),
+    )
+    .await;
     frame(call.correlation_id, call.version, &response)
 }
 

@@ -18,7 +18,7 @@ rows! {
     DATA_RESTORED {
         code: "data-restored",
         severity: Warning,
-        meaning: "the data of a single broker comes from a backup, from a copy of a running broker's directory, or \
+        meaning: "the data of a single broker comes from a backup, from a copy of a data directory, or \
                   from a snapshot with `--from-snapshot`. The case says [how old it \
                   is](bucket-mistakes.md#after-a-restore) (25 hours from each start, on the first day)",
         what: "The broker's data was restored from a backup.",
@@ -36,7 +36,19 @@ rows! {
                   which has lost nothing",
         what: "The broker's data was restored from the backup of a broker that had just stopped cleanly.",
         why: "The restore point has every change up to that stop.",
-        fix: "Leave the old broker stopped, and restart the producers that use transactions.",
+        fix: "Leave the old broker stopped, and restart any producer that reports a fatal error.",
+        found_after_start: false,
+        ends_after: AFTER_LOSS,
+    }
+    TOOK_OVER {
+        code: "took-over",
+        severity: Warning,
+        meaning: "takes the place of `data-restored` if the old broker had `durability=bucket`, so that the \
+                  [takeover](../run/failover.md) has lost nothing",
+        what: "The broker has replaced one that had failed.",
+        why: "No acknowledged change is lost. All alerts from before the takeover have ended, and the broker reports \
+              again the faults that remain.",
+        fix: "Find out why the old machine has failed, and check that another one waits to take over.",
         found_after_start: false,
         ends_after: AFTER_LOSS,
     }

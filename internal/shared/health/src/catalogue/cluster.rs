@@ -90,7 +90,7 @@ rows! {
         severity: Warning,
         meaning: "the tables [come from another database](cluster.md#confirm-a-copy), or nothing shows that \
                   they are the original. The cluster deletes no objects meanwhile. Or a database that lacks commits \
-                  has taken over without a code, and older objects stay for a week",
+                  has taken over without a code, and older objects stay until you confirm it",
         what: "The database may be a copy, so the cluster keeps objects that it would delete.",
         why: "The original may still need them. The bucket keeps growing meanwhile.",
         fix: "If this database replaces the original, run `ottla config set --all-brokers \

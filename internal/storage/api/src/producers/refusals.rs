@@ -62,6 +62,7 @@ impl Refusals {
                 | AppendError::Unavailable
                 | AppendError::DiskFull
                 | AppendError::Backlog
+                | AppendError::Closed
                 | AppendError::ReadOnly
         ) {
             self.insert(log, sender, Some(error.clone()), Some(AGE_MAX));

@@ -82,6 +82,8 @@ pub struct BucketOptions {
     pub cache_bytes: usize,
     /// Whether the operator accepts a store without conditional writes.
     pub trusts_create: bool,
+    /// Whether acknowledgements wait for the requests. Otherwise their thread has a low priority.
+    pub is_awaited: bool,
     /// Whether an error says that the store is overloaded, or has a fault of its own.
     pub is_busy: fn(&ObjectError) -> bool,
 }
@@ -99,6 +101,7 @@ impl BucketOptions {
             parallel,
             cache_bytes: plan.cache,
             trusts_create: false,
+            is_awaited: false,
             is_busy: |_| false,
         }
     }
@@ -127,9 +130,12 @@ impl Bucket {
         let runtime = Builder::new_current_thread().enable_all().thread_name("ottla-bucket-io").build()?;
         let (running, ended) = oneshot::channel();
         let requests = Arc::new(Requests::new(objects, options.is_busy));
+        let is_awaited = options.is_awaited;
         let shared = SharedByHandles { options, runtime: runtime.handle().clone(), _running: running };
         thread::Builder::new().name("ottla-bucket".into()).spawn(move || {
-            ottla_storage_local::lower_priority();
+            if !is_awaited {
+                ottla_storage_local::lower_priority();
+            }
             let _ = runtime.block_on(ended);
             runtime.shutdown_background();
         })?;
@@ -328,12 +334,32 @@ impl Bucket {
 
     /// Reads an object that [`create`](Self::create) has stored.
     pub(crate) fn read_small(&self, key: &str) -> Result<Bytes, BucketError> {
-        let stored = self.read_plain(key)?.ok_or_else(|| BucketError::Missing(key.into()))?;
-        blocks::decode(key, 0..1, stored).ok_or_else(|| BucketError::Damaged(key.into()))
+        self.start_read_small(key, |read| read).wait()
+    }
+
+    /// Begins a [`read_small`](Self::read_small), whose result goes to `then`.
+    pub(crate) fn start_read_small<T: Send + 'static>(
+        &self,
+        key: &str,
+        then: impl FnOnce(Result<Bytes, BucketError>) -> Result<T, BucketError> + Send + 'static,
+    ) -> Pending<T> {
+        let key = key.to_owned();
+        self.start(|requests| async move {
+            let found = requests.send(BucketCall::Get, &|| requests.objects.revision(&key)).await;
+            then(found.and_then(|found| match found {
+                Some(stored) => blocks::decode(&key, 0..1, stored.bytes).ok_or(BucketError::Damaged(key)),
+                None => Err(BucketError::Missing(key)),
+            }))
+        })
     }
 
     /// Creates a small object without checksums. It overwrites if the store has no other way and the operator accepts that.
     pub(crate) fn create_plain(&self, key: &str, bytes: Bytes) -> Result<Creation, BucketError> {
+        self.start_create(key, bytes).wait()
+    }
+
+    /// Begins a [`create_plain`](Self::create_plain).
+    pub(crate) fn start_create(&self, key: &str, bytes: Bytes) -> Pending<Creation> {
         let key = key.to_owned();
         let may_overwrite = self.trusts_create();
         self.start(|requests| async move {
@@ -344,7 +370,6 @@ impl Bucket {
             }
             Ok(creation)
         })
-        .wait()
     }
 
     /// The first stored bytes of an object, unverified.

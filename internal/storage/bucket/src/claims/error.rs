@@ -19,7 +19,7 @@ pub enum ClaimError {
     #[error(transparent)]
     Bucket(#[from] BucketError),
     #[error(
-        "{url} has the backup of another data directory. {KEEP_BUCKETS_DATA}; that stops the other broker. \
+        "{url} has the backup of another data directory. {KEEP_BUCKETS_DATA}; that waits while the other broker runs. \
          For a separate broker, use another bucket or prefix"
     )]
     InUse { url: String },
@@ -67,6 +67,8 @@ pub enum ClaimError {
          Upgrade the store, or accept that risk with bucket.unfenced=true"
     )]
     Unfenced { url: String },
+    #[error("--failover cannot use {url}, because two machines could both serve: {why}")]
+    NoFence { url: String, why: String },
     #[error(
         "the last backup of this data was encrypted, and the new one in {url} would be in clear text. Name a key file with \
          --bucket-key FILE or bucket.key.location. If you want clear text, start once with --bucket-key off"

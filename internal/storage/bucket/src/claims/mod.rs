@@ -44,11 +44,12 @@ pub(crate) use self::{
 };
 use crate::{
     bucket::{Bucket, BucketError},
-    cuts::{Chain, ChainError, CutId, Target},
+    cuts::{Chain, ChainError, CutId, Target, steps::Step},
 };
 
-/// A start after a crash waits for one interval, up to the first time, and then for the requests of a running clone.
-pub(crate) const CLONE_WAIT: (Duration, Duration) = (Duration::from_mins(1), Duration::from_secs(2));
+/// A running broker looks for an announcement in each interval, and at least within the first time. The second is for its requests.
+/// A restore does not know that broker's interval, so it waits for the sum.
+pub(crate) const CLONE_WAIT: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(2));
 /// A start waits this long for an answer from its own bucket.
 const START_PATIENCE: Duration = Duration::from_secs(3);
 /// After this many calls of [`Claim::watch`], the next one also looks for the broker's own claim.
@@ -166,7 +167,12 @@ impl Claim {
 
     /// Notes a cut before its head is written. An earlier snapshot of the disk lacks the note, and cannot continue the copy.
     pub fn note_cut(&self, number: u64) -> Result<(), ClaimError> {
-        self.save(Note { cut: number, ..self.note() })
+        self.save(Note { cut: number, step: 0, ..self.note() })
+    }
+
+    /// The same for a step of the last cut.
+    pub(crate) fn note_step(&self, number: u64) -> Result<(), ClaimError> {
+        self.save(Note { step: number, ..self.note() })
     }
 
     /// Checks that the bucket has this claim and no later one. Every successor then sees all objects that were stored before.
@@ -178,8 +184,9 @@ impl Claim {
     pub(crate) fn confirm_in(&self, bucket: &Bucket) -> Result<(), ClaimError> {
         self.quick_watches_left.store(0, Ordering::Relaxed);
         let note = self.note();
+        let own = stored::start_find(bucket, note.claim, note.token);
         self.refuse_successor(&note, bucket)?;
-        if !has_own(&note, bucket)? {
+        if !is_own(own.wait()?, &note, bucket)? {
             compare(note.clone(), &*self.environment.disk, &self.dir, bucket)?;
             stored::reserve(bucket)?;
             if !stored::create(bucket, note.claim, note.token)? {
@@ -341,7 +348,9 @@ fn compare_history(
         }
     }
     let newest_cut = if newest.cut.claim == note.claim { newest.cut.number } else { 0 };
-    if newest_cut > note.cut {
+    let has_later_step =
+        || Step::list(bucket, newest.cut).map(|all| all.last().is_some_and(|it| it.number > note.step));
+    if newest_cut > note.cut || (newest_cut > 0 && newest_cut == note.cut && has_later_step()?) {
         return Err(ClaimError::Behind { url });
     }
     if is_missing && !newest.is_own_after_expiry(&note, Journal { disk, dir }) {
@@ -357,8 +366,13 @@ fn compare_history(
 
 /// Returns `false` if the directory's own bucket lacks its claim.
 fn has_own(note: &Note, bucket: &Bucket) -> Result<bool, ClaimError> {
+    is_own(stored::find(bucket, note.claim, note.token)?, note, bucket)
+}
+
+/// Like [`has_own`], for a claim that was already read.
+fn is_own(found: Found, note: &Note, bucket: &Bucket) -> Result<bool, ClaimError> {
     let url = bucket.url().to_owned();
-    match stored::find(bucket, note.claim, note.token)? {
+    match found {
         Found::Own => Ok(true),
         _ if url != note.url => Err(ClaimError::OtherUrl { own: note.url.clone(), url }),
         // A damaged claim still holds its number, and must not end the copy.

@@ -28,6 +28,8 @@ pub(super) struct Note {
     pub(super) pending_token: u64,
     /// The claim has no cut with a higher number.
     pub(super) cut: u64,
+    /// That cut has no step with a higher number.
+    pub(super) step: u64,
     /// The file's inode when it was written. A copy has another one.
     pub(super) inode: u64,
     pub(super) url: String,
@@ -80,7 +82,7 @@ impl Note {
 
     /// The note after the pending claim has won this number.
     pub(super) fn with_pending_as(self, claim: u64) -> Self {
-        Self { claim, token: self.pending_token, pending_token: 0, cut: 0, ..self }
+        Self { claim, token: self.pending_token, pending_token: 0, cut: 0, step: 0, ..self }
     }
 
     /// The content of the [announcement](super::announce) that follows this claim. Each clone of the directory has the same.
@@ -97,7 +99,8 @@ impl Note {
     }
 
     fn line(&self, inode: u64) -> Option<String> {
-        let Self { claim, token, pending_token, cut, url, .. } = self;
+        let Self { claim, token, pending_token, cut, step, url, .. } = self;
+        let cut = if *step == 0 { cut.to_string() } else { format!("{cut}.{step}") };
         let text = format!("{FORMAT} {claim} {token} {pending_token} {cut} {inode} {url}");
         let line = format!("{text} {:08x}", crc32c(text.as_bytes()));
         Some(format!("{line}{}\n", " ".repeat(BLOCK.checked_sub(line.len() + 1)?)))
@@ -109,15 +112,17 @@ impl Note {
         if u32::from_str_radix(crc, 16) != Ok(crc32c(text.as_bytes())) || fields.next()? != FORMAT {
             return None;
         }
-        let [claim, token, pending_token, cut, inode] = [(); 5].map(|()| fields.next()?.parse().ok());
-        let url = fields.next()?.into();
+        let [claim, token, pending_token] = [(); 3].map(|()| fields.next()?.parse().ok());
+        let cut = fields.next()?;
+        let (cut, step) = cut.split_once('.').unwrap_or((cut, "0"));
         Some(Self {
             claim: claim?,
             token: token?,
             pending_token: pending_token?,
-            cut: cut?,
-            inode: inode?,
-            url,
+            cut: cut.parse().ok()?,
+            step: step.parse().ok()?,
+            inode: fields.next()?.parse().ok()?,
+            url: fields.next()?.into(),
         })
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ottla_storage::{BUCKET_TOKEN_KEY, Creation, SINGLE_BROKER_TOKEN};
 
 use super::ClaimError;
-use crate::bucket::{Bucket, BucketError};
+use crate::bucket::{Bucket, BucketError, Pending};
 
 pub(crate) const PREFIX: &str = "claims";
 
@@ -66,13 +66,17 @@ fn read_token(bucket: &Bucket) -> Result<Option<Bytes>, ClaimError> {
 }
 
 pub(super) fn find(bucket: &Bucket, number: u64, token: u64) -> Result<Found, BucketError> {
-    match bucket.read_small(&key(number)) {
+    start_find(bucket, number, token).wait()
+}
+
+pub(super) fn start_find(bucket: &Bucket, number: u64, token: u64) -> Pending<Found> {
+    bucket.start_read_small(&key(number), move |read| match read {
         Ok(stored) if stored == content(token) => Ok(Found::Own),
         Ok(_) => Ok(Found::Foreign),
         Err(BucketError::Missing(_)) => Ok(Found::Missing),
         Err(BucketError::Damaged(_)) => Ok(Found::Damaged),
         Err(error) => Err(error),
-    }
+    })
 }
 
 /// Creates a claim if its number is free. Returns whether it has this token now.
@@ -83,19 +87,23 @@ pub(super) fn create(bucket: &Bucket, number: u64, token: u64) -> Result<bool, B
 
 /// Whether this claim only announces a start.
 pub(crate) fn is_announcement(bucket: &Bucket, number: u64) -> Result<bool, BucketError> {
-    Ok(find(bucket, number.saturating_sub(1), !token(bucket, number)?)? == Found::Own)
+    let Some(token) = token(bucket, number)? else { return Ok(false) };
+    Ok(find(bucket, number.saturating_sub(1), !token)? == Found::Own)
 }
 
 /// Announces a start as a clone of this claim's directory would. A running broker answers with the next claim.
-pub(crate) fn announce_after(bucket: &Bucket, number: u64) -> Result<(), BucketError> {
-    create(bucket, number + 1, !token(bucket, number)?).map(drop)
+/// Returns `false` if the claim is missing or damaged.
+pub(crate) fn announce_after(bucket: &Bucket, number: u64) -> Result<bool, BucketError> {
+    let Some(token) = token(bucket, number)? else { return Ok(false) };
+    create(bucket, number + 1, !token).map(|_| true)
 }
 
-fn token(bucket: &Bucket, number: u64) -> Result<u64, BucketError> {
-    let stored = bucket.read_small(&key(number))?;
-    let token =
-        str::from_utf8(&stored).ok().and_then(|text| text.trim_end().rsplit_once(' ')?.1.parse().ok());
-    token.ok_or_else(|| BucketError::Damaged(key(number)))
+fn token(bucket: &Bucket, number: u64) -> Result<Option<u64>, BucketError> {
+    let stored = match bucket.read_small(&key(number)) {
+        Err(BucketError::Missing(_) | BucketError::Damaged(_)) => return Ok(None),
+        stored => stored?,
+    };
+    Ok(str::from_utf8(&stored).ok().and_then(|text| text.trim_end().rsplit_once(' ')?.1.parse().ok()))
 }
 
 /// The highest number of a claim, or 0.

@@ -34,6 +34,8 @@ const HEALING_PAUSE: Duration = Duration::from_secs(30);
 const CHAIN_CUTS_MAX: u64 = 256;
 /// A whole database keeps rows that were deleted later. So an outdated one is replaced at this age.
 const STATE_AGE_MAX: Duration = ERASURE_DELAY;
+/// Acknowledgements wait for the cut of a base, but not for the upload of a whole database. So that cut repeats at most these pages.
+const AWAITED_PAGES_BYTES_MAX: u64 = 1 << 20;
 /// The pause after a failed replacement, which may have uploaded most of the database.
 const STATE_RETRY_PAUSE: Duration = Duration::from_mins(15);
 /// How long bases fail because they would lose records that only the cuts have intact. Until then, a restore loses nothing.
@@ -141,8 +143,8 @@ impl BaseMaker<'_> {
     fn is_due(&mut self) -> bool {
         let Shared { options, pieces, .. } = self.shared;
         let now = self.shared.now();
-        let CopierState { chain, has_base, is_reachable, do_cuts_fail, lacks_objects, .. } =
-            *self.shared.state.lock();
+        let CopierState { chain, has_base, is_reachable, lacks_objects, .. } = *self.shared.state.lock();
+        let do_cuts_fail = self.shared.state.lock().do_cuts_fail();
         let waited = now - self.checked_at;
         if !is_reachable || waited < self.retry_pause {
             return false;
@@ -183,7 +185,8 @@ impl BaseMaker<'_> {
     }
 
     fn if_unhealed(&self) -> IfUnhealed {
-        let CopierState { chain, do_cuts_fail, lacks_objects, .. } = *self.shared.state.lock();
+        let CopierState { chain, lacks_objects, .. } = *self.shared.state.lock();
+        let do_cuts_fail = self.shared.state.lock().do_cuts_fail();
         let is_urgent =
             chain.is_none() || do_cuts_fail || lacks_objects || self.shared.pieces.is_base_wanted();
         let wait = if is_urgent { UNHEALED_WAIT_URGENT } else { UNHEALED_WAIT };
@@ -204,8 +207,11 @@ impl BaseMaker<'_> {
             self.state = None;
         }
         if let Some(state) = &mut self.state {
-            state.repeated_bytes += capture.state_bytes(Some(state.whole.version));
-            let is_recent = state.repeated_bytes < capture.state_bytes(None) && !state.is_old(now);
+            let changed_bytes = capture.state_bytes(Some(state.whole.version));
+            state.repeated_bytes += changed_bytes;
+            let delays_answers = self.shared.options.is_awaited && changed_bytes > AWAITED_PAGES_BYTES_MAX;
+            let is_recent =
+                state.repeated_bytes < capture.state_bytes(None) && !state.is_old(now) && !delays_answers;
             if state.retry_at.map_or(is_recent, |at| now < at) {
                 return Ok(state.whole.clone());
             }

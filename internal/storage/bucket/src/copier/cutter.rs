@@ -1,4 +1,4 @@
-//! The thread that takes the claim and all cuts, including those of bases.
+//! The thread that takes the claim, all cuts including those of bases, and the steps between them.
 //!
 //! A number gets only one head. Once a head exists in memory, the cutter repeats it until it is confirmed, because any attempt
 //! may have arrived. Before that, it can abandon the cut.
@@ -8,19 +8,23 @@ use std::{mem, path::PathBuf, sync::Arc, time::Duration};
 use bytes::Bytes;
 use ottla_health::catalogue::{BACKUP_LACKS_RECORDS, BACKUP_OBJECTS_MISSING};
 use ottla_records::Offset;
-use ottla_storage::{BucketCall, conditions::Case};
+use ottla_storage::{BackupError, BucketCall, conditions::Case};
 use ottla_storage_local::{
     Environment,
     capture::{CaptureError, Captured, Moment, Since, Sink},
 };
 
-use super::shared::{ChainSize, CopierState, CopyError, Handover, Shared, WholeState};
+use super::{
+    shared::{ChainSize, CopierState, CopyError, DURABLE_WAIT_MAX, Handover, Shared, Waiter, WholeState},
+    stepper::Stepper,
+};
 use crate::{
     bucket::BucketError,
     claims::{self, CLONE_WAIT, Claim, ClaimError, CopiedLogs},
     cuts::{
         Base, Chain, ChainError, Cut, CutId, DeletedTopic, FileKind, Target, deletions,
         keys::{Link, PARTS},
+        steps,
         writer::{PartNumbers, StreamWriter},
     },
     pieces::PreparedBase,
@@ -28,6 +32,12 @@ use crate::{
 
 /// The longest pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
+/// The same while producers are refused.
+const AWAITED_RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The least time between the beginnings of two uploads for waiting clients, unless they are large. It bounds the cost of the requests.
+const UPLOAD_INTERVAL: Duration = Duration::from_millis(100);
+/// Producers wait while the next upload would take longer than about two seconds, within these limits.
+const WAITING_BYTES: (u64, u64) = (1 << 20, 64 << 20);
 /// An idle broker looks for its newest head once in this many intervals. Each look costs a request.
 const INTERVALS_PER_LOOK: u64 = 60;
 /// A part of a backlog should travel in about this time. A failure costs all its bytes.
@@ -47,8 +57,23 @@ struct Cutter<'a> {
     has_more_deletions: bool,
     /// A longer backlog travels in several cuts.
     part_bytes: u64,
-    /// Whether this step has ended with a cut of an earlier moment.
-    has_backlog: bool,
+    /// `None` while only a cut can continue the copy.
+    stepper: Option<Stepper>,
+    /// They wait for the running upload, or for a later one.
+    waiters: Vec<Waiter>,
+    /// The monotonic time before which no small upload begins for them.
+    paused_until: Duration,
+}
+
+/// How far a round has got.
+#[derive(Clone, Copy, Eq, PartialEq)]
+enum Copied {
+    /// The bucket has all changes from before the round.
+    All,
+    /// It has an earlier moment, and the next round can go on at once.
+    PartOfBacklog,
+    /// The changes must wait for a base.
+    Nothing,
 }
 
 /// The data that a cut builds on.
@@ -82,18 +107,23 @@ pub(super) fn run(shared: &Shared, directory: &(Environment, PathBuf)) {
         linked_claim: 0,
         has_more_deletions: false,
         part_bytes: shared.options.part_bytes_min(),
-        has_backlog: false,
+        stepper: None,
+        waiters: Vec::new(),
+        paused_until: Duration::ZERO,
     };
-    let has_work = |it: &mut CopierState| {
-        it.is_cut_due || it.cuts.is_pending() || matches!(it.handover, Handover::Offered(..))
-    };
-    let mut pause = Duration::ZERO;
+    let mut cut_due = shared.now();
     let mut must_announce = shared.options.waits_for_clones;
-    while let Some(request) = wait_for_step(shared, pause, &has_work) {
+    while wait_for_round(shared, cut_due.saturating_sub(shared.now())).is_some() {
+        cutter.let_waiters_gather();
         let began = shared.now();
+        let (request, wants_cut) = cutter.begin_round(began);
+        if !wants_cut && began < cut_due && cutter.step() {
+            cutter.answer_waiters(Ok(()));
+            continue;
+        }
         let claim = shared.claim.get().map_or_else(|| take_claim(shared, directory, &mut must_announce), Ok);
-        let error = claim.map_err(CopyError::from).and_then(|claim| cutter.step_and_defend(claim)).err();
-        if let Some(CopyError::Claim(error)) = &error
+        let outcome = claim.map_err(CopyError::from).and_then(|claim| cutter.cut_and_defend(claim));
+        if let Err(CopyError::Claim(error)) = &outcome
             && error.is_fatal()
         {
             // The successor would lack every further record.
@@ -102,25 +132,32 @@ pub(super) fn run(shared: &Shared, directory: &(Environment, PathBuf)) {
             (shared.faults)(&error.to_string());
             return shared.stop();
         }
-        let has_backlog = mem::take(&mut cutter.has_backlog) && error.is_none();
-        pause = if has_backlog { Duration::ZERO } else { shared.options.interval };
-        if error.is_some() {
+        let has_backlog = matches!(outcome, Ok(Copied::PartOfBacklog));
+        let mut pause = if has_backlog { Duration::ZERO } else { shared.options.interval };
+        if outcome.is_err() {
             cutter.part_bytes = shared.options.part_bytes_min();
-            pause = pause.min(RETRY_PAUSE);
+            cutter.stepper = None;
+            pause = pause.min(if shared.options.is_awaited { AWAITED_RETRY_PAUSE } else { RETRY_PAUSE });
             // This frees the batches whose hold has ended.
             shared.capture.has_changes();
         }
-        pause = pause.saturating_sub(shared.now() - began);
-        cutter.publish((!has_backlog).then_some(request), error.as_ref());
+        cut_due = began.saturating_add(pause);
+        cutter.publish((!has_backlog).then_some(request), outcome.as_ref().err());
+        match outcome {
+            Ok(Copied::All) => cutter.answer_waiters(Ok(())),
+            Ok(Copied::PartOfBacklog | Copied::Nothing) => cutter.waiters.retain(|it| !it.is_closed()),
+            Err(error) => cutter.answer_waiters(Err(BackupError(error.to_string().into()))),
+        }
     }
 }
 
-/// Returns the number of the last request. A long pause ends early for a clone, which does not wait for the whole interval.
-fn wait_for_step(
-    shared: &Shared,
-    mut pause: Duration,
-    has_work: &dyn Fn(&mut CopierState) -> bool,
-) -> Option<u64> {
+fn wants_cut(state: &CopierState) -> bool {
+    state.is_cut_due || state.cuts.is_pending() || matches!(state.handover, Handover::Offered(..))
+}
+
+/// Returns `None` after a stop. A long pause ends early for a clone, which does not wait for the whole interval.
+fn wait_for_round(shared: &Shared, mut pause: Duration) -> Option<()> {
+    let has_work = &|state: &mut CopierState| wants_cut(state) || !state.waiters.is_empty();
     while let Some(claim) =
         shared.claim.get().filter(|_| shared.options.waits_for_clones && pause > CLONE_WAIT.0)
     {
@@ -132,7 +169,7 @@ fn wait_for_step(
             pause - CLONE_WAIT.0
         };
     }
-    shared.wait(pause, has_work).map(|state| state.cuts.asked)
+    shared.wait(pause, has_work).map(drop)
 }
 
 fn take_claim<'a>(
@@ -167,13 +204,57 @@ fn wait_for_clone(shared: &Shared) -> Result<(), BucketError> {
 }
 
 impl Cutter<'_> {
-    fn step_and_defend(&mut self, claim: &Claim) -> Result<(), CopyError> {
-        let mut outcome = self.step(claim);
+    /// Lets more requests share a small upload.
+    fn let_waiters_gather(&mut self) {
+        let shared = self.shared;
+        if shared.options.is_awaited && shared.capture.has_commits_after_steps() {
+            if shared.capture.waiting_bytes() < steps::BYTES_MAX as u64 {
+                drop(shared.wait(self.paused_until.saturating_sub(shared.now()), &|_| false));
+            }
+            self.paused_until = shared.now() + UPLOAD_INTERVAL;
+        }
+    }
+
+    /// Takes the waiters. Returns the number of the last request for a cut, and whether a step would not be enough.
+    fn begin_round(&mut self, now: Duration) -> (u64, bool) {
+        let shared = self.shared;
+        if shared.options.is_awaited {
+            shared.change_deadline(|state| _ = state.upload_deadline.get_or_insert(now + DURABLE_WAIT_MAX));
+            let bytes = shared.bucket.step_bytes(BucketCall::Put) as u64 / 2;
+            shared.capture.limit_waiting_bytes(bytes.clamp(WAITING_BYTES.0, WAITING_BYTES.1));
+        }
+        let mut state = shared.state.lock();
+        let has_new_waiters = !state.waiters.is_empty();
+        self.waiters.append(&mut state.waiters);
+        (state.cuts.asked, wants_cut(&state) || !has_new_waiters || state.chain.is_none())
+    }
+
+    /// With `durability = "bucket"`, a failure also refuses records until the next success.
+    fn answer_waiters(&mut self, outcome: Result<(), BackupError>) {
+        if self.shared.options.is_awaited {
+            self.shared
+                .change_deadline(|state| state.upload_deadline = outcome.is_err().then_some(Duration::ZERO));
+        }
+        self.waiters.drain(..).for_each(|waiter| drop(waiter.send(outcome.clone())));
+    }
+
+    /// Returns whether the bucket has all changes now. Otherwise a cut must follow, which reports a failure if it meets that too.
+    fn step(&mut self) -> bool {
+        if !self.shared.capture.has_commits_after_steps() {
+            return self.stepper.is_some();
+        }
+        let stepper = self.stepper.take().zip(self.shared.claim.get());
+        self.stepper = stepper.and_then(|(stepper, claim)| stepper.step(self.shared, claim).ok());
+        self.stepper.is_some()
+    }
+
+    fn cut_and_defend(&mut self, claim: &Claim) -> Result<Copied, CopyError> {
+        let mut outcome = self.cut(claim);
         if let Err(CopyError::Claim(contest @ ClaimError::Contested { .. })) = &outcome {
             claim.defend()?;
             // No condition: this broker's copy goes on, and the clone stops with the reason.
             tracing::warn!("{contest}; this broker keeps the bucket");
-            outcome = self.step(claim);
+            outcome = self.cut(claim);
         }
         if claim.take_expiry() {
             let case = Case::new("claim", &"the broker's claim was missing, and it has created it again");
@@ -184,7 +265,7 @@ impl Cutter<'_> {
     }
 
     /// Copies the changes up to now, or the oldest part of a backlog, unless they must wait for a base.
-    fn step(&mut self, claim: &Claim) -> Result<(), CopyError> {
+    fn cut(&mut self, claim: &Claim) -> Result<Copied, CopyError> {
         let shared = self.shared;
         if !shared.state.lock().is_reachable {
             // Meanwhile somebody may have emptied the bucket, or taken it over.
@@ -208,7 +289,7 @@ impl Cutter<'_> {
             match head {
                 Ok(head) => {
                     self.unconfirmed = Some(head);
-                    return self.store_head(claim);
+                    return self.store_head(claim).map(|()| Copied::All);
                 }
                 // Cuts can go on without this base.
                 Err(error) => shared.change(|it| it.handover = Handover::Done(Err(error.to_string()))),
@@ -219,10 +300,10 @@ impl Cutter<'_> {
             claim.watch()?;
             self.watch_newest_head()?;
             shared.set_complete_at(now);
-            return Ok(());
+            return Ok(if shared.state.lock().chain.is_some() { Copied::All } else { Copied::Nothing });
         }
         if shared.waits_for_base() {
-            return Ok(claim.watch()?);
+            return Ok(claim.watch().map(|()| Copied::Nothing)?);
         }
         if shared.capture.uncopied_bytes() > (shared.bucket.step_bytes(BucketCall::Put) / 2) as u64 {
             // A clone may stop waiting before the first part of this cut arrives.
@@ -236,6 +317,7 @@ impl Cutter<'_> {
                     return Err(error.into());
                 }
                 shared.state.lock().chain = None;
+                return Ok(Copied::Nothing);
             }
             head => self.unconfirmed = Some(head?),
         }
@@ -246,9 +328,9 @@ impl Cutter<'_> {
             let options = &shared.options;
             self.part_bytes =
                 ((bytes as f64 * growth) as u64).clamp(options.part_bytes_min(), options.backlog_bytes);
-            self.has_backlog = true;
+            return Ok(Copied::PartOfBacklog);
         }
-        Ok(())
+        Ok(Copied::All)
     }
 
     /// Takes the first cut of a claim as a continuation of the bucket's newest cut, if the directory still has all that follows it.
@@ -329,7 +411,7 @@ impl Cutter<'_> {
         };
         let moment = match since {
             Since::LastCut => shared.capture.cut_oldest(self.part_bytes, each)?,
-            Since::Base { .. } => shared.capture.cut(since, each)?,
+            _ => shared.capture.cut(since, each)?,
         };
         if let (Some(hole), Origin::Base(..)) = (&hole, origin) {
             // An earlier cut may have these batches. The next attempt finds them in its files, and heals them.
@@ -386,6 +468,7 @@ impl Cutter<'_> {
         self.has_more_deletions = is_forgotten && deleted.len() == deletions::TOPICS_MAX;
         shared.set_complete_at(moment.at);
         shared.capture.confirm(moment);
+        self.stepper = Some(Stepper::after(cut.id));
         match hole {
             Some(hole) => shared.conditions.raise(&BACKUP_LACKS_RECORDS, Case::new(RECENT_RECORDS, &hole)),
             None if base.is_some() => shared.conditions.clear(&BACKUP_LACKS_RECORDS, RECENT_RECORDS),
@@ -426,7 +509,7 @@ impl Cutter<'_> {
                 _ => {}
             }
             state.is_reachable = is_reachable;
-            state.do_cuts_fail = failure.is_some();
+            state.cut_failure = failure.as_deref().map(|it| BackupError(it.into()));
             state.is_cut_due = false;
             if let Some(request) = request {
                 state.cuts.answer(request, failure);

@@ -15,7 +15,7 @@ use crate::{
     claims::Claim,
     cuts::{
         self, Base, Chain, ChainError, CutId, Target,
-        keys::{self, BASES, CUTS, DELETED, PARTS, STATE, STOPS},
+        keys::{self, BASES, CUTS, DELETED, PARTS, STATE, STEPS, STOPS},
     },
 };
 
@@ -24,6 +24,8 @@ const KEYS_MAX: usize = 1000;
 /// A deletion needs a few listings. So the next one waits for a hundredth of the history, but at most this long.
 const PAUSE_MAX: Duration = Duration::from_mins(15);
 const RETRY_PAUSE: Duration = Duration::from_secs(30);
+/// A restore has at least this long to download the steps of the cut that it has found.
+const STEPS_PAUSE: Duration = Duration::from_mins(1);
 const WORK: &str = "deleting old restore points";
 
 pub(super) struct History<'a> {
@@ -34,12 +36,27 @@ pub(super) struct History<'a> {
     /// The last claim before this run, until its bases and the earlier ones are listed.
     unlisted_claim: Option<u64>,
     paused_until: Duration,
+    /// No earlier cut has steps. A listing begins here, because a bucket with versioning keeps a marker for each deleted step.
+    steps_from: CutId,
+    /// The claim with which this run has begun. Any cut of an earlier one may have steps.
+    first_claim: u64,
+    /// The last cut at the previous deletion of steps, and the time of the next deletion.
+    next_steps: (Option<CutId>, Duration),
 }
 
 impl<'a> History<'a> {
     pub(super) fn new(shared: &'a Shared, claim: &'a Claim) -> Self {
         let unlisted_claim = Some(claim.number().saturating_sub(1));
-        Self { shared, claim, kept: Vec::new(), unlisted_claim, paused_until: Duration::ZERO }
+        Self {
+            shared,
+            claim,
+            kept: Vec::new(),
+            unlisted_claim,
+            paused_until: Duration::ZERO,
+            steps_from: CutId { claim: claim.number(), number: 0 },
+            first_claim: claim.number(),
+            next_steps: (None, Duration::ZERO),
+        }
     }
 
     /// Deletes what the run that took `claim` would have deleted by now.
@@ -61,7 +78,7 @@ impl<'a> History<'a> {
         }
         let outcome = match self.unlisted_claim {
             Some(last_claim) => self.list_bases(last_claim),
-            None => self.expire(),
+            None => self.delete_replaced_steps().and_then(|()| self.expire()),
         };
         if outcome.is_err() {
             self.paused_until = self.shared.now() + RETRY_PAUSE;
@@ -81,12 +98,40 @@ impl<'a> History<'a> {
         let earlier = bases.into_iter().filter(|base| base.cut.id.claim <= last_claim);
         self.kept.splice(..0, earlier.map(|base| (base, now)));
         self.unlisted_claim = None;
+        self.first_claim = last_claim + 1;
+        self.steps_from =
+            self.kept.first().map_or(self.steps_from, |(oldest, _)| oldest.cut.id.min(self.steps_from));
+        Ok(())
+    }
+
+    fn delete_replaced_steps(&mut self) -> Result<(), CopyError> {
+        let (end, due) = self.next_steps;
+        if self.shared.now() >= due {
+            end.map_or(Ok(()), |end| self.delete_steps_before(end))?;
+            let last = self.shared.state.lock().last;
+            self.next_steps = (last.map(|(id, _)| id), self.shared.now() + STEPS_PAUSE);
+        }
+        Ok(())
+    }
+
+    /// The cut `end` must be confirmed.
+    fn delete_steps_before(&mut self, end: CutId) -> Result<(), BucketError> {
+        let from = self.steps_from;
+        let may_exist =
+            from.claim < self.first_claim || self.shared.state.lock().last_with_steps >= Some(from);
+        if from < end && may_exist {
+            let first = keys::key(STEPS, from.claim, from.number, &[]);
+            self.delete_while(STEPS, Some(&first), &|id| id < (end.claim, end.number))?;
+        }
+        self.steps_from = from.max(end);
         Ok(())
     }
 
     fn expire(&mut self) -> Result<(), CopyError> {
         let history = self.shared.state.lock().history;
         let Some(expired) = self.count_expired(history) else { return Ok(()) };
+        // The next start looks for steps only from the oldest base on.
+        self.delete_steps_before(self.kept[expired].0.cut.id)?;
         self.delete_before(&self.kept[expired].0)?;
         self.kept.drain(..expired);
         self.paused_until = self.shared.now() + (history / 100).min(PAUSE_MAX);

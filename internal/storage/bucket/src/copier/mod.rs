@@ -3,6 +3,8 @@
 //! | module | contents |
 //! |---|---|
 //! | `cutter` | the thread that cuts in each interval |
+//! | `stepper` | uploads steps between the cuts, on that thread, with `durability = "bucket"` |
+//! | `start` | lets such a broker wait for its first restore point |
 //! | `bases` | the thread that uploads files meanwhile |
 //! | `history` | deletes expired moments, on that second thread |
 //! | `survey` | checks the copy daily, on that thread too |
@@ -15,6 +17,8 @@ mod bases;
 mod cutter;
 mod history;
 mod shared;
+mod start;
+mod stepper;
 mod stop;
 mod survey;
 
@@ -28,18 +32,19 @@ use std::{
 };
 
 use ottla_health::catalogue::{BACKUP_BEHIND, BUCKET_CREDENTIALS_NOT_RENEWED, LEASE_EXPIRED};
-use ottla_storage::{BackupStatus, BoxFuture, Clock, conditions::Case};
+use ottla_storage::{BackupError, BackupStatus, BoxFuture, Clock, conditions::Case};
 use ottla_storage_local::{AttachedBackup, Environment, LocalStorage, bucket::RemoteFiles};
 use parking_lot::{Condvar, Mutex};
-use tokio::{sync::watch, time::timeout};
+use tokio::time::{Instant, timeout_at};
 
-use self::shared::{CopierState, Requests, Shared};
+use self::shared::{CopierState, DURABLE_WAIT_MAX, Requests, Shared};
 pub use self::shared::{CopyOptions, KeyFile};
+pub(crate) use self::start::Start;
 use crate::{bucket::Bucket, claims::Claim, cuts::CutId, failover::Lease, pieces::Pieces};
 
 /// A condition begins when the copy is older than the interval plus this.
 const LAG_TOLERANCE: Duration = Duration::from_mins(1);
-/// How long a client's request waits for its cut. Clients give up a little later.
+/// How long a deletion or a revocation waits for its restore point.
 const CUT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// A handle to the copier of a storage. The copier ends with that storage.
@@ -83,9 +88,11 @@ impl Copier {
             faults: environment.faults.clone(),
             state: Mutex::new(CopierState { history: options.history, ..CopierState::default() }),
             changed: Condvar::new(),
-            answered_cuts: watch::Sender::new(0),
         });
         shared.set_complete_at(shared.now());
+        if options.is_awaited {
+            shared.capture.hide_uncopied();
+        }
         if let Some(term) = lease.as_ref().map(|lease| lease.term.clone()) {
             shared.capture.require_lease(Box::new(move || term.has_ended()));
         }
@@ -94,9 +101,13 @@ impl Copier {
         storage.attach(Arc::new(Attachment { copier: copier.clone(), bucket, remote }));
         let directory = (environment, dir.to_owned());
         let for_bases = directory.clone();
-        copier.spawn("bucket-cuts", Box::new(move |shared| cutter::run(shared, &directory)))?;
-        copier.spawn("bucket-bases", Box::new(move |shared| bases::run(shared, &for_bases)))?;
-        copier.spawn("bucket-backlog", Box::new(backlog::run))?;
+        copier.spawn(
+            "bucket-cuts",
+            options.is_awaited,
+            Box::new(move |shared| cutter::run(shared, &directory)),
+        )?;
+        copier.spawn("bucket-bases", false, Box::new(move |shared| bases::run(shared, &for_bases)))?;
+        copier.spawn("bucket-backlog", false, Box::new(backlog::run))?;
         Ok(copier)
     }
 
@@ -148,10 +159,17 @@ impl Copier {
         requests(&mut state).failure.clone().map_or(Ok(()), Err)
     }
 
-    fn spawn(&self, name: &'static str, body: Box<dyn FnOnce(&Shared) + Send>) -> io::Result<()> {
+    fn spawn(
+        &self,
+        name: &'static str,
+        is_urgent: bool,
+        body: Box<dyn FnOnce(&Shared) + Send>,
+    ) -> io::Result<()> {
         let shared = self.shared.clone();
         let thread = thread::Builder::new().name(name.into()).spawn(move || {
-            ottla_storage_local::lower_priority();
+            if !is_urgent {
+                ottla_storage_local::lower_priority();
+            }
             if catch_unwind(AssertUnwindSafe(|| body(&shared))).is_err() {
                 (shared.faults)(&format!("the thread {name} has panicked"));
                 shared.stop();
@@ -204,15 +222,16 @@ impl AttachedBackup for Attachment {
         self.copier.shared.state.lock().history = history;
     }
 
-    fn back_up_now(&self) -> BoxFuture<()> {
-        let shared = &self.copier.shared;
-        let mut answered = shared.answered_cuts.subscribe();
-        // The next attempt of a failing backup comes soon anyway.
-        let request = shared.change(|state| (!state.do_cuts_fail).then(|| state.cuts.ask()));
-        Box::pin(async move {
-            let is_answered = |answered: &u64| request.is_none_or(|request| *answered >= request);
-            let _ = timeout(CUT_WAIT_MAX, answered.wait_for(is_answered)).await;
-        })
+    fn back_up_now(&self) -> BoxFuture<Result<(), BackupError>> {
+        self.copy_within(CUT_WAIT_MAX, true)
+    }
+
+    fn is_awaited(&self) -> bool {
+        self.copier.shared.options.is_awaited
+    }
+
+    fn wait_until_copied(&self) -> BoxFuture<Result<(), BackupError>> {
+        self.copy_within(DURABLE_WAIT_MAX, false)
     }
 
     fn close(&self) {
@@ -237,6 +256,18 @@ impl AttachedBackup for Attachment {
 }
 
 impl Attachment {
+    fn copy_within(&self, limit: Duration, needs_cut: bool) -> BoxFuture<Result<(), BackupError>> {
+        let outcome = self.copier.shared.add_waiter(needs_cut);
+        let deadline = Instant::now() + limit;
+        Box::pin(async move {
+            match timeout_at(deadline, outcome).await {
+                Ok(Ok(outcome)) => outcome,
+                Ok(Err(_)) => Err(BackupError("the backup has stopped".into())),
+                Err(_) => Err(BackupError(format!("the upload has not ended within {limit:?}").into())),
+            }
+        })
+    }
+
     fn end(&self) {
         self.bucket.cancel();
         self.copier.abandon();

@@ -11,13 +11,13 @@ use std::{
 use ottla_health::catalogue::BACKUP_FAILS;
 use ottla_records::TimestampMs;
 use ottla_storage::{
-    Clock, FaultHandler, TimeJudge,
+    BackupError, Clock, FaultHandler, TimeJudge,
     conditions::{Case, Conditions},
 };
 use ottla_storage_local::capture::{Capture, CaptureError, StateVersion};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use thiserror::Error;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use crate::{
     bucket::{Bucket, BucketError},
@@ -32,6 +32,8 @@ use crate::{
 pub struct CopyOptions {
     /// The time between two cuts (`bucket.interval.ms`).
     pub interval: Duration,
+    /// Whether a change is acknowledged only when the bucket has it (`durability = "bucket"`).
+    pub is_awaited: bool,
     /// How far a restore can go back (`bucket.history.ms`).
     pub history: Duration,
     /// Writes are refused if the copy is older than this (`bucket.max.lag.ms`).
@@ -44,7 +46,7 @@ pub struct CopyOptions {
     pub backlog_bytes: u64,
     /// The longest time that a stop waits for its last cut (`bucket.stop.timeout.ms`).
     pub stop_limit: Duration,
-    /// Whether a start after a crash gives a running clone of its disk the time to keep the bucket.
+    /// Whether a restore, or a start after a crash, gives a running broker the time to keep the bucket.
     pub waits_for_clones: bool,
     /// How long a new backup waits for an obstacle to the erasure of deleted records.
     pub erasure_patience: Duration,
@@ -57,6 +59,9 @@ pub struct CopyOptions {
     pub waits: watch::Sender<Option<Wait>>,
 }
 
+/// How long an acknowledgement waits for the bucket. Clients' time-outs are at least 20 s.
+pub(super) const DURABLE_WAIT_MAX: Duration = Duration::from_secs(15);
+
 /// The file from which the broker has read the bucket's keys.
 pub trait KeyFile: std::fmt::Debug + Send + Sync {
     /// Reads the file again, and describes the fault if it no longer has these keys.
@@ -67,6 +72,7 @@ impl Default for CopyOptions {
     fn default() -> Self {
         Self {
             interval: Duration::from_secs(5),
+            is_awaited: false,
             history: Duration::from_hours(24),
             max_lag: None,
             base_interval: Duration::from_mins(15),
@@ -121,8 +127,6 @@ pub(super) struct Shared {
     pub(super) faults: FaultHandler,
     pub(super) state: Mutex<CopierState>,
     pub(super) changed: Condvar,
-    /// The number of the last answered request for a cut, for waiters that must not block.
-    pub(super) answered_cuts: watch::Sender<u64>,
 }
 
 #[derive(Default)]
@@ -148,8 +152,17 @@ pub(super) struct CopierState {
     /// Whether the next cut must not wait for the end of the interval.
     pub(super) is_cut_due: bool,
     pub(super) is_base_running: bool,
-    pub(super) do_cuts_fail: bool,
+    /// Why the last attempt of the cutter has failed.
+    pub(super) cut_failure: Option<BackupError>,
     pub(super) do_bases_fail: bool,
+    /// They want to know when the bucket has all earlier changes. The cutter takes them before each upload.
+    pub(super) waiters: Vec<Waiter>,
+    /// The last cut that may have steps.
+    pub(super) last_with_steps: Option<CutId>,
+    /// The monotonic time from which `bucket.max.lag.ms` refuses records.
+    pub(super) lag_deadline: Option<Duration>,
+    /// The same for `durability = "bucket"`, while an upload runs or fails.
+    pub(super) upload_deadline: Option<Duration>,
     pub(super) cuts: Requests,
     pub(super) bases: Requests,
     pub(super) is_stopped: bool,
@@ -158,6 +171,8 @@ pub(super) struct CopierState {
     /// Why the stop has left the copy incomplete.
     pub(super) stop_failure: Option<String>,
 }
+
+pub(super) type Waiter = oneshot::Sender<Result<(), BackupError>>;
 
 /// The cuts since the last base.
 #[derive(Clone, Copy, Default)]
@@ -192,6 +207,12 @@ pub(super) struct Requests {
     pub(super) failure: Option<String>,
 }
 
+impl CopierState {
+    pub(super) fn do_cuts_fail(&self) -> bool {
+        self.cut_failure.is_some()
+    }
+}
+
 impl Requests {
     /// Returns the number of the new request.
     pub(super) fn ask(&mut self) -> u64 {
@@ -219,7 +240,6 @@ impl Shared {
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut CopierState) -> T) -> T {
         let mut state = self.state.lock();
         let result = change(&mut state);
-        self.answered_cuts.send_replace(if state.is_stopped { u64::MAX } else { state.cuts.answered });
         drop(state);
         self.changed.notify_all();
         result
@@ -254,12 +274,40 @@ impl Shared {
         self.refuse_writes_behind(at);
     }
 
-    /// Lets `bucket.max.lag.ms` count from this monotonic time. It never ends a [final refusal](Self::refuse_writes).
+    /// Lets `bucket.max.lag.ms` count from this monotonic time.
     pub(super) fn refuse_writes_behind(&self, at: Duration) {
-        let state = self.state.lock();
-        if let Some(lag) = self.options.max_lag.filter(|_| !state.refuses_writes) {
-            self.capture.refuse_writes_after(at.saturating_add(lag));
+        if let Some(lag) = self.options.max_lag {
+            self.change_deadline(|state| state.lag_deadline = Some(at.saturating_add(lag)));
         }
+    }
+
+    /// The earliest deadline counts. This never ends a [final refusal](Self::refuse_writes).
+    pub(super) fn change_deadline(&self, change: impl FnOnce(&mut CopierState)) {
+        let mut state = self.state.lock();
+        change(&mut state);
+        if !state.refuses_writes {
+            let earliest = state.lag_deadline.into_iter().chain(state.upload_deadline).min();
+            self.capture.refuse_writes_after(earliest.unwrap_or(Duration::MAX));
+        }
+    }
+
+    /// Asks the cutter to copy all changes so far. It fails at once while cuts fail, because their next attempt comes soon anyway.
+    pub(super) fn add_waiter(&self, needs_cut: bool) -> oneshot::Receiver<Result<(), BackupError>> {
+        let (waiter, outcome) = oneshot::channel();
+        let mut state = self.state.lock();
+        if let Some(failure) = &state.cut_failure {
+            let _ = waiter.send(Err(failure.clone()));
+        } else if !state.is_stopped {
+            if needs_cut {
+                state.cuts.ask();
+            }
+            state.waiters.push(waiter);
+            // Under load, each commit adds a waiter.
+            if needs_cut || state.waiters.len() == 1 {
+                self.changed.notify_all();
+            }
+        }
+        outcome
     }
 
     /// Refuses all further records.
@@ -279,7 +327,13 @@ impl Shared {
 
     /// Makes all threads end soon.
     pub(super) fn stop(&self) {
-        self.change(|state| state.is_stopped = true);
+        self.change(|state| {
+            state.is_stopped = true;
+            state.waiters.clear();
+        });
+        if self.options.is_awaited {
+            self.refuse_writes();
+        }
         self.bucket.cancel();
         self.pieces.stop();
     }

@@ -10,6 +10,8 @@ use crate::bucket::{Bucket, BucketError};
 pub(crate) const BASES: &str = "bases";
 /// The heads of all other cuts.
 pub(crate) const CUTS: &str = "cuts";
+/// The steps that continue a cut.
+pub(crate) const STEPS: &str = "steps";
 /// The parts of cuts and bases.
 pub(crate) const PARTS: &str = "parts";
 /// The parts of whole state databases.

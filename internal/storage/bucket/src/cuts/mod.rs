@@ -6,11 +6,13 @@
 //! | `stream` | the bytes of a cut |
 //! | `writer` | divides these bytes into objects |
 //! | `chain` | finds and reads a base with its cuts |
+//! | `steps` | the small objects that continue the newest cut |
 //! | `deletions` | the lists of deleted topics |
 
 mod chain;
 pub(crate) mod deletions;
 pub(crate) mod keys;
+pub(crate) mod steps;
 mod stream;
 pub(crate) mod writer;
 
@@ -28,6 +30,7 @@ pub fn fuzz(bytes: &[u8]) -> bool {
     let text = String::from_utf8_lossy(bytes);
     let key = Base::parse(&text).map(|base| base.key()).or_else(|| Some(Cut::parse(&text)?.key()));
     let key = key.or_else(|| Some(keys::Link::parse(&text)?.key()));
+    let key = key.or_else(|| Some(steps::Step::parse(&text)?.key()));
     text.lines().for_each(|line| drop(deletions::parse(line)));
     let mut decoder = stream::Decoder::new(String::new());
     let decoded = bytes.chunks(100).try_for_each(|chunk| decoder.push(chunk, &mut |_| Ok(())));

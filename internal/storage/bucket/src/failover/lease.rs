@@ -6,7 +6,7 @@
 use std::{
     sync::{
         Arc, OnceLock,
-        atomic::{AtomicBool, AtomicI64, Ordering::SeqCst},
+        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::SeqCst},
     },
     thread::{self, JoinHandle},
     time::Duration,
@@ -55,6 +55,8 @@ pub(crate) struct Term {
 struct Run {
     /// See [`Heartbeat::starts`].
     starts: u64,
+    /// The number of the last heartbeat that has begun.
+    number: AtomicU64,
     /// A monotonic time.
     serves_since: OnceLock<Duration>,
     /// Whether the last heartbeat that has given a lease [invites a takeover](Heartbeat::is_failing).
@@ -69,9 +71,14 @@ impl Lease {
         clock: Arc<dyn Clock>,
         starts: u64,
     ) -> Result<Self, ClaimError> {
-        let run = Arc::new(Run { starts, serves_since: OnceLock::new(), looks_failing: true.into() });
+        let run = Arc::new(Run {
+            starts,
+            number: AtomicU64::new(0),
+            serves_since: OnceLock::new(),
+            looks_failing: true.into(),
+        });
         // The start may fail before the thread has written anything, and must count then too. This heartbeat gives no lease.
-        let _ = run.heartbeat(&claim, 0, &*clock).write(&bucket.with_time_limit(OPTIONAL_LIMIT));
+        let _ = run.heartbeat(&claim, 0, &*clock).write(&bucket.with_time_limit(OPTIONAL_LIMIT), None);
         let term = Arc::new(Term {
             clock,
             steady_end: i64::MIN.into(),
@@ -106,9 +113,9 @@ impl Lease {
         self.end();
         let last = Heartbeat {
             stage: Stage::Stopped,
-            ..self.run.heartbeat(&self.claim, u64::MAX, &*self.term.clock)
+            ..self.run.heartbeat(&self.claim, self.run.number.load(SeqCst) + 1, &*self.term.clock)
         };
-        let _ = last.write(&self.bucket.with_time_limit(OPTIONAL_LIMIT));
+        let _ = last.write(&self.bucket.with_time_limit(OPTIONAL_LIMIT), None);
     }
 
     fn end(&mut self) {
@@ -148,11 +155,14 @@ impl Term {
         &self,
         since: (i64, i64),
         heartbeat: Heartbeat,
+        previous: Option<Heartbeat>,
         claim: &Claim,
         bucket: &Bucket,
     ) -> Result<(), ClaimError> {
-        let outcome =
-            heartbeat.write(bucket).map_err(ClaimError::from).and_then(|()| claim.confirm_in(bucket));
+        let outcome = heartbeat
+            .write(bucket, previous)
+            .map_err(ClaimError::from)
+            .and_then(|()| claim.confirm_in(bucket));
         *self.failure.lock() = outcome.as_ref().err().map(ClaimError::to_string);
         outcome?;
         self.steady_end.store(since.0.saturating_add(millis(LEASE)), SeqCst);
@@ -176,12 +186,16 @@ impl Run {
 
 /// Runs until `bucket` is cancelled. It only renews: the copier answers a clone, and stops the broker after a takeover.
 fn keep_renewing(claim: &Claim, bucket: &Bucket, term: &Term, run: &Run) -> Result<(), BucketError> {
+    // After a failure, the bucket may lack the index of the heartbeats.
+    let mut previous = None;
     for number in 1_u64.. {
+        run.number.store(number, SeqCst);
         let began = term.clock.monotonic();
         let since = term.now();
         let heartbeat = run.heartbeat(claim, number, &*term.clock);
         let is_confirmed = loop {
-            match term.renew(since, heartbeat, claim, &bucket.with_time_limit(REQUEST_LIMIT)) {
+            match term.renew(since, heartbeat, previous.take(), claim, &bucket.with_time_limit(REQUEST_LIMIT))
+            {
                 Ok(()) => break true,
                 Err(ClaimError::Contested { .. }) => break false,
                 // An owner whose uploads arrive without an answer cannot serve. With new heartbeats, it would look alive for ever.
@@ -189,6 +203,7 @@ fn keep_renewing(claim: &Claim, bucket: &Bucket, term: &Term, run: &Run) -> Resu
             }
         };
         if is_confirmed {
+            previous = Some(heartbeat);
             run.looks_failing.store(heartbeat.is_failing(), SeqCst);
         }
         if is_confirmed && number % HEARTBEATS_PER_DELETION == 1 {

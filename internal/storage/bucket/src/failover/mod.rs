@@ -1,10 +1,11 @@
-//! A start with `bucket.failover`. `docs/internals/failover.md` explains the design.
+//! A start with `bucket.failover`, and the wait of any other takeover. `docs/internals/failover.md` explains the design.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `heartbeat` | the objects that show a living owner |
 //! | `lease` | the owner's right to acknowledge records |
 //! | `owner` | watches the owner from another machine |
+//! | `fence` | refuses a store or a mount on which claims cannot work |
 //! | `first_boot` | tells a new bucket from one whose backup is missing |
 //! | `wait` | tells why a start waits |
 //!
@@ -12,6 +13,7 @@
 //! - A start returns only when it has a lease, and all earlier leases have ended.
 //! - It removes no file of a directory that has data.
 
+mod fence;
 mod first_boot;
 mod heartbeat;
 mod lease;
@@ -21,14 +23,18 @@ mod wait;
 use std::{cell::Cell, io::ErrorKind, path::Path, sync::Arc, time::Duration};
 
 use ottla_storage::Clock;
-use ottla_storage_files::file_names::{LOCK_FILE, RESERVE_FILE};
+use ottla_storage_files::file_names::{ALERTS_FILE, LOCK_FILE, RESERVE_FILE};
 use ottla_storage_local::{Environment, Options, formats::lock};
 use ottla_storage_tools::target::check_empty;
 use tokio::sync::watch;
 
 pub(crate) use self::lease::Lease;
 pub use self::wait::{Awaited, Wait};
-use self::{lease::HEARTBEAT_INTERVAL, owner::Sighting, wait::Waits};
+use self::{
+    lease::HEARTBEAT_INTERVAL,
+    owner::{Sighting, Signs, Successor},
+    wait::Waits,
+};
 use crate::{
     bucket::{Bucket, BucketError},
     claims::{self, BUCKET_FILE, CLONE_WAIT, Claim, ClaimError},
@@ -52,7 +58,8 @@ pub(crate) struct Failover<'a> {
     others_end: Cell<Option<Duration>>,
     /// The highest claim that this start has seen while it waited, or 0.
     highest_claim: Cell<u64>,
-    waits: Waits<'a>,
+    has_checked_store: Cell<bool>,
+    pub(crate) waits: Waits<'a>,
 }
 
 impl<'a> Failover<'a> {
@@ -68,6 +75,7 @@ impl<'a> Failover<'a> {
             bucket,
             others_end: Cell::default(),
             highest_claim: Cell::default(),
+            has_checked_store: Cell::default(),
             waits: Waits::new(waits, &*environment.clock),
         }
     }
@@ -79,7 +87,6 @@ impl<'a> Failover<'a> {
         &self,
         options: &Options,
         restore: &RestoreOptions,
-        cut_interval: Duration,
     ) -> Result<Option<Lease>, OpenError> {
         self.retry(|| {
             while self.is_empty()? {
@@ -93,8 +100,34 @@ impl<'a> Failover<'a> {
                     outcome => return outcome,
                 }
             }
-            self.claim_with_data(cut_interval)
+            self.claim_with_data()
         })
+    }
+
+    /// Restores for `bucket.restore`. The wait for the owner follows the download, so that each mistake shows first.
+    pub(crate) fn restore(&self, options: &Options, restore: &RestoreOptions) -> Result<(), OpenError> {
+        let Self { environment, dir, bucket, .. } = *self;
+        let patient = restore::patient(bucket, &restore.progress);
+        let attempt = || -> Result<Arc<Claim>, ClaimError> {
+            let (signs, sighting) = self.wait_for_owner(Successor::Restore)?;
+            let number = signs.confirm(Successor::Restore, bucket, environment)?;
+            let claim = Claim::take_after(number, environment, dir, &patient)?;
+            if signs.has_heartbeats() {
+                let end = sighting.end_of_leases(&patient, self.clock())?;
+                bucket.pause(end.saturating_sub(self.clock().monotonic()))?;
+            }
+            Ok(Arc::new(claim))
+        };
+        restore::take_over_with(environment, dir, options, bucket, restore, &mut || {
+            loop {
+                match attempt() {
+                    // Another machine was quicker, or the owner is back.
+                    Err(ClaimError::InUse { .. }) => bucket.pause(RETRY_PAUSE)?,
+                    outcome => return outcome,
+                }
+            }
+        })?;
+        Ok(())
     }
 
     /// Begins the heartbeats of the first claim of a directory with data.
@@ -138,7 +171,7 @@ impl<'a> Failover<'a> {
     /// Whether the directory has no data. It removes the files of a first boot that has ended before it had any.
     fn is_empty(&self) -> Result<bool, OpenError> {
         let _lock = lock(self.dir)?;
-        if check_empty(self.dir, &[&EARLY_FILES[..], &[LOCK_FILE]].concat()).is_err() {
+        if check_empty(self.dir, &[&EARLY_FILES[..], &[LOCK_FILE, ALERTS_FILE]].concat()).is_err() {
             return Ok(restore::is_unfinished(self.dir));
         }
         for path in EARLY_FILES.map(|name| self.dir.join(name)) {
@@ -157,14 +190,16 @@ impl<'a> Failover<'a> {
         let Self { environment, dir, bucket, .. } = *self;
         claims::check_kind(bucket)?;
         moved::refuse_backup(bucket)?;
+        self.check_fence()?;
         if self.highest_claim.get() == 0 && first_boot::is_unused(bucket)? {
             // A mistake shows before the wait.
             first_boot::prepare(bucket)?;
         }
-        let (signs, sighting) =
-            owner::wait_until_gone(bucket, self.clock(), &self.highest_claim, &self.waits)?;
+        let (signs, sighting) = self.wait_for_owner(Successor::Failover)?;
         let take_lease = || {
-            let claim = Claim::take_after(signs.confirm(bucket)?, environment, dir, bucket)?;
+            fence::check_mount(bucket)?;
+            let number = signs.confirm(Successor::Failover, bucket, environment)?;
+            let claim = Claim::take_after(number, environment, dir, bucket)?;
             self.lease_after(sighting, Arc::new(claim), 1)
         };
         // An unfinished restore proves that the bucket had a backup.
@@ -187,11 +222,12 @@ impl<'a> Failover<'a> {
         Ok(None)
     }
 
-    fn claim_with_data(&self, cut_interval: Duration) -> Result<Option<Lease>, OpenError> {
+    fn claim_with_data(&self) -> Result<Option<Lease>, OpenError> {
         let Self { environment, dir, bucket, .. } = *self;
         let disk = &*environment.disk;
         claims::take_back_if_asked(environment, dir, bucket)?;
         claims::check(disk, dir, bucket)?;
+        self.check_fence()?;
         if claims::bucket_of(disk, dir)?.is_none() {
             first_boot::refuse_unmarked_folder(bucket)?;
             return Ok(None);
@@ -201,7 +237,7 @@ impl<'a> Failover<'a> {
         // The original of a clone answers between two cuts. Until then, its heartbeats show that it lives.
         while claims::announce(disk, dir, bucket)? {
             self.waits.report(Awaited::Lease, "the last broker on this directory has not stopped cleanly, and may run on a clone of the disk");
-            bucket.pause(cut_interval.clamp(HEARTBEAT_INTERVAL, CLONE_WAIT.0) + CLONE_WAIT.1)?;
+            bucket.pause(HEARTBEAT_INTERVAL.max(CLONE_WAIT.0) + CLONE_WAIT.1)?;
             let later = Sighting::take(bucket, self.clock())?;
             if later.heartbeat == sighting.heartbeat {
                 break;
@@ -215,6 +251,19 @@ impl<'a> Failover<'a> {
         }
         let earlier_starts = sighting.heartbeat.map_or(0, |it| it.starts);
         Ok(Some(self.lease_after(sighting, claim, earlier_starts.saturating_add(1))?))
+    }
+
+    fn wait_for_owner(&self, successor: Successor) -> Result<(Signs, Sighting), ClaimError> {
+        owner::wait_until_gone(successor, self.bucket, self.environment, &self.highest_claim, &self.waits)
+    }
+
+    /// Each start checks, because somebody may have turned on versioning since the last one.
+    fn check_fence(&self) -> Result<(), ClaimError> {
+        if !self.has_checked_store.get() {
+            fence::check_store(self.bucket, &*self.environment.random)?;
+            self.has_checked_store.set(true);
+        }
+        fence::check_mount(self.bucket)
     }
 
     /// The sighting is from before the claim, or later.

@@ -3,8 +3,10 @@
 use std::{cell::Cell, time::Duration};
 
 use ottla_storage::Clock;
+use ottla_storage_local::Environment;
 
 use super::{
+    fence,
     heartbeat::{Heartbeat, Stage},
     lease::LEASE,
     wait::{Awaited, Waits},
@@ -18,15 +20,30 @@ use crate::{
 
 /// A lease has ended this long after its heartbeat was seen. The margin covers clocks that run at different speeds.
 const SILENCE: Duration = LEASE.saturating_add(Duration::from_secs(2));
+/// After this silence, a heartbeat is overdue.
+const OVERDUE: Duration = Duration::from_secs(8);
+/// A running broker answers an announcement within this time.
+const ANSWER_TIME: Duration = CLONE_WAIT.0.saturating_add(CLONE_WAIT.1);
+/// No announcement can follow a missing or damaged claim. A running broker writes a missing one again within this time.
+const LOST_CLAIM_WAIT: Duration = Duration::from_mins(2);
 const LOOK_INTERVAL: Duration = Duration::from_secs(2);
 /// A slower look counts as an outage.
 const LOOK_LIMIT: Duration = Duration::from_secs(8);
 /// If a write takes longer, the bucket may have silenced the owner.
 const WRITE_LIMIT: Duration = Duration::from_secs(2);
-/// A waiting machine tries a write this often, so that a lost permission shows before a takeover needs it.
+/// A waiting machine tries a conditional write this often, so that a lost permission shows before a takeover needs it.
 const WRITE_INTERVAL: Duration = Duration::from_mins(5);
 /// An answer to an announcement costs the owner a claim, and an upload of its state. So the next one waits this long.
 const ANNOUNCEMENT_PAUSE: Duration = Duration::from_mins(10);
+
+/// The start that waits for the owner.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(super) enum Successor {
+    /// It decides by itself, so it takes a slow store for an outage.
+    Failover,
+    /// An operator has asked for it, and it must work on a slow store too.
+    Restore,
+}
 
 /// The objects that show whether the bucket's owner is alive. A living owner writes heartbeats, or answers an announcement.
 #[derive(Clone, Copy, Eq, PartialEq)]
@@ -64,27 +81,39 @@ pub(super) struct Sighting {
 /// An outage ends the wait with an error. The next one counts from zero, because the outage may have silenced the owner too.
 /// `highest_claim` outlasts such errors. Claims only grow, so a bucket that shows a lower one has lost objects.
 pub(super) fn wait_until_gone(
+    successor: Successor,
     bucket: &Bucket,
-    clock: &dyn Clock,
+    environment: &Environment,
     highest_claim: &Cell<u64>,
     waits: &Waits<'_>,
 ) -> Result<(Signs, Sighting), ClaimError> {
+    let clock = &*environment.clock;
     let url = bucket.url();
-    let mut signs = Signs::read(bucket)?;
+    let for_looks = &successor.limit(bucket, LOOK_LIMIT);
+    let for_writes = &successor.limit(bucket, WRITE_LIMIT);
+    let mut signs = Signs::read(for_looks, None)?;
     let mut since = clock.monotonic();
     let mut silence = Duration::ZERO;
-    let mut announcement_pause = SILENCE;
+    // With a failover, the owner probably has the setting too, and its first heartbeat is about to arrive.
+    let first_announcement = if successor == Successor::Failover { SILENCE } else { Duration::ZERO };
+    let mut announcement_pause = first_announcement;
     let mut write_due = since;
     loop {
         highest_claim.set(highest_claim.get().max(signs.claim));
         let owner = if signs.claim < highest_claim.get() { Owner::Lost } else { signs.owner };
         if matches!(owner, Owner::WithLease | Owner::WithoutLease(..)) && clock.monotonic() >= write_due {
-            prove_write(bucket)?;
+            claims::reserve(for_writes)?;
             write_due = clock.monotonic() + WRITE_INTERVAL;
         }
+        // A single write could follow the end of a stall, and be quicker than the owner's next attempt.
+        if owner == Owner::WithLease && silence >= OVERDUE {
+            fence::prove_write(for_writes, &*environment.random)?;
+        }
+        let mut pause = LOOK_INTERVAL;
         let (awaited, why) = match owner {
             Owner::Gone | Owner::Failing => break,
             Owner::Unknown | Owner::WithLease if silence >= SILENCE => break,
+            Owner::Lost if successor == Successor::Restore && silence >= SILENCE => break,
             Owner::Unknown => (
                 Awaited::Lease,
                 format!(
@@ -102,26 +131,35 @@ pub(super) fn wait_until_gone(
                 format!("another broker owns {url}; this one takes over when its heartbeats end"),
             ),
             Owner::WithoutLease(..) => {
-                let is_announced = silence >= SILENCE && claims::is_announcement(bucket, signs.claim)?;
-                if !is_announced && silence >= announcement_pause {
-                    claims::announce_after(bucket, signs.claim)?;
-                    announcement_pause = ANNOUNCEMENT_PAUSE;
+                let may_announce = silence >= first_announcement;
+                if may_announce && claims::is_announcement(bucket, signs.claim)? {
+                    if silence >= ANSWER_TIME {
+                        break;
+                    }
+                } else if silence >= announcement_pause {
+                    if claims::announce_after(bucket, signs.claim)? {
+                        announcement_pause = ANNOUNCEMENT_PAUSE;
+                        pause = Duration::ZERO;
+                    } else if silence >= LOST_CLAIM_WAIT {
+                        break;
+                    }
                 }
-                if is_announced && silence >= CLONE_WAIT.0 + CLONE_WAIT.1 {
-                    break;
-                }
-                (
-                    Awaited::Owner,
-                    format!(
-                        "another broker owns {url}; it writes no heartbeats, so a takeover can take minutes. Give it --failover too"
-                    ),
-                )
+                let advice = match successor {
+                    Successor::Failover => {
+                        "it writes no heartbeats, so a takeover can take minutes. Give it --failover too"
+                    }
+                    Successor::Restore => {
+                        "the restore goes on when that has stopped, or does not answer. For a test, use `ottla storage drill`"
+                    }
+                };
+                (Awaited::Owner, format!("another broker owns {url}; {advice}"))
             }
         };
         waits.report(awaited, &why);
-        bucket.pause(LOOK_INTERVAL)?;
+        bucket.pause(pause)?;
         let asked_at = clock.monotonic();
-        let found = Signs::read(bucket)?;
+        let recent = signs.heartbeat.filter(|_| owner == Owner::WithLease && silence < OVERDUE);
+        let found = Signs::read(for_looks, recent)?;
         if found != signs {
             signs = found;
             since = clock.monotonic();
@@ -132,18 +170,36 @@ pub(super) fn wait_until_gone(
     Ok((signs, Sighting { heartbeat: signs.heartbeat, at: since }))
 }
 
-fn prove_write(bucket: &Bucket) -> Result<(), ClaimError> {
-    claims::reserve(&bucket.with_time_limit(WRITE_LIMIT))
+impl Successor {
+    fn limit(self, bucket: &Bucket, time: Duration) -> Bucket {
+        if self == Self::Failover { bucket.with_time_limit(time) } else { bucket.clone() }
+    }
 }
 
 impl Signs {
+    /// Whether the owner may have a lease until [`Sighting::end_of_leases`].
+    pub(super) fn has_heartbeats(self) -> bool {
+        matches!(self.owner, Owner::WithLease | Owner::Failing | Owner::Lost)
+    }
+
     /// The last look before a takeover. Returns the number that the new claim must follow.
-    pub(super) fn confirm(self, bucket: &Bucket) -> Result<u64, ClaimError> {
+    pub(super) fn confirm(
+        self,
+        successor: Successor,
+        bucket: &Bucket,
+        environment: &Environment,
+    ) -> Result<u64, ClaimError> {
         if self.owner != Owner::Gone {
+            let began = environment.clock.monotonic();
             // After a failure, the wait counts from zero again.
-            prove_write(bucket)?;
+            let for_writes = &successor.limit(bucket, WRITE_LIMIT);
+            claims::reserve(for_writes)?;
+            fence::prove_write(for_writes, &*environment.random)?;
+            if environment.clock.monotonic() - began > WRITE_LIMIT {
+                bucket.pause(ANSWER_TIME)?;
+            }
         }
-        let now = Self::read(bucket)?;
+        let now = Self::read(&successor.limit(bucket, LOOK_LIMIT), None)?;
         if now == self || now.owner == Owner::Failing {
             Ok(now.claim)
         } else {
@@ -151,10 +207,14 @@ impl Signs {
         }
     }
 
-    fn read(bucket: &Bucket) -> Result<Self, BucketError> {
-        let bucket = &bucket.with_time_limit(LOOK_LIMIT);
+    /// A `recent` heartbeat saves requests, but the result can then lack a later one.
+    fn read(bucket: &Bucket, recent: Option<Heartbeat>) -> Result<Self, BucketError> {
         let claim = claims::newest_claim(bucket)?;
-        let heartbeat = Heartbeat::newest(bucket)?;
+        let nearby = recent.filter(|it| it.claim == claim).map(|it| it.newest_nearby(bucket)).transpose()?;
+        let heartbeat = match nearby.flatten() {
+            None => Heartbeat::newest(bucket)?,
+            found => found,
+        };
         // A crash loop spends most of its time between an announcement and the next claim.
         if let Some(newest) = heartbeat.filter(|it| it.is_failing())
             && (claim == newest.claim || claim == newest.claim + 1 && claims::is_announcement(bucket, claim)?)
@@ -171,9 +231,10 @@ impl Signs {
             };
             return Ok(Self { claim: newest.claim, heartbeat, owner });
         }
-        let chain = match Chain::find(bucket, Target::Newest) {
+        let (claim, chain) = match Chain::find(bucket, Target::Newest) {
             Err(ChainError::Bucket(error)) => return Err(error),
-            found => found.ok(),
+            Err(ChainError::Gap { missing, .. }) => (claim.max(missing.claim), None),
+            found => (claim, found.ok()),
         };
         let cut = chain.as_ref().map(|chain| chain.last().id);
         let claim = cut.map_or(claim, |cut| cut.claim.max(claim));

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 /// The log repeats the reason for a wait after this time.
 const REMINDER_INTERVAL: Duration = Duration::from_mins(5);
 
-/// Why a start with `bucket.failover` waits.
+/// Why a start waits.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Wait {
     pub awaited: Awaited,
@@ -22,11 +22,13 @@ pub enum Awaited {
     Owner,
     /// The end of a lease that another broker may have.
     Lease,
+    /// Its first restore point, with `durability = "bucket"`.
+    Upload,
     /// The end of a fault, during which this machine can replace nobody.
     Bucket,
 }
 
-pub(super) struct Waits<'a> {
+pub(crate) struct Waits<'a> {
     current: &'a watch::Sender<Option<Wait>>,
     clock: &'a dyn Clock,
     logged_at: Cell<Duration>,
@@ -37,7 +39,7 @@ impl<'a> Waits<'a> {
         Self { current, clock, logged_at: Cell::default() }
     }
 
-    pub(super) fn report(&self, awaited: Awaited, why: &str) {
+    pub(crate) fn report(&self, awaited: Awaited, why: &str) {
         let wait = Some(Wait { awaited, why: why.into() });
         let now = self.clock.monotonic();
         if self.current.send_replace(wait.clone()) != wait || now - self.logged_at.get() >= REMINDER_INTERVAL
@@ -47,7 +49,7 @@ impl<'a> Waits<'a> {
         }
     }
 
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         self.current.send_replace(None);
     }
 }

@@ -20,13 +20,13 @@ use super::{
     download::each_piece,
     error::RestoreError,
     log_ranges::LogRanges,
-    moment::read_chain,
+    moment::{download_steps, read_chain},
     progress::{Progress, Unit, patient},
 };
 use crate::{
     bucket::{Bucket, BucketError},
     claims::find_damage,
-    cuts::{Base, Chain, ChainError, Item, Target, bases, show_time},
+    cuts::{Base, Chain, ChainError, Item, Target, bases, show_time, steps::Steps},
 };
 
 /// The result of [`check`].
@@ -101,9 +101,12 @@ impl<'a> BucketCheck<'a> {
 
     fn chain(&mut self, base: &'a Base, chain: &Chain) -> Result<(), RestoreError> {
         let mut ranges = LogRanges::default();
+        let is_newest =
+            chain.base.next.is_none() && Chain::of(self.bucket, base.clone()).is_ok_and(|it| it == *chain);
+        let steps = if is_newest { download_steps(self.bucket, chain)? } else { Steps::default() };
         read_chain(
             self.bucket,
-            chain,
+            (chain, &steps),
             &mut self.bucket.read_all(chain.keys()),
             self.state_file,
             &|| (),

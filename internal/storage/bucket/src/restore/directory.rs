@@ -15,7 +15,7 @@ use std::{
 use ottla_storage::Disk;
 use ottla_storage_files::{
     data_dir::{ACCESS_FILE, CLOCK_FILE, DirLock, UNFINISHED_STATE, is_incomplete},
-    file_names::LOCK_FILE,
+    file_names::{ALERTS_FILE, LOCK_FILE},
     watermark::CHECKPOINT_MARK,
 };
 use ottla_storage_local::{
@@ -30,6 +30,8 @@ use crate::claims::BUCKET_FILE;
 
 /// An empty file that tells an interrupted restore from an interrupted backup.
 const MARK_FILE: &str = "restore.incomplete";
+/// A directory with only these files counts as empty.
+const NO_DATA_FILES: [&str; 3] = [LOCK_FILE, MARK_FILE, ALERTS_FILE];
 /// See [`SavedChain`](super::saved_chain::SavedChain).
 const SAVED_CHAIN_FILE: &str = "restore.download";
 /// See [`LaterAccess`](super::later_access::LaterAccess).
@@ -49,7 +51,7 @@ impl<'a> NewDirectory<'a> {
     pub(super) fn lock(disk: &'a dyn Disk, path: &'a Path) -> Result<Self, RestoreError> {
         let not_empty = || RestoreError::NotEmpty { dir: path.into() };
         if !is_interrupted(path) {
-            match target::check_empty(path, &[LOCK_FILE, MARK_FILE]) {
+            match target::check_empty(path, &NO_DATA_FILES) {
                 Err(BackupError::NotEmpty { .. }) => return Err(not_empty()),
                 checked => checked?,
             }
@@ -153,8 +155,7 @@ impl Drop for NewDirectory<'_> {
 
 /// Whether a restore has begun here, and the directory has nothing else.
 pub(crate) fn is_unfinished(dir: &Path) -> bool {
-    is_interrupted(dir)
-        || dir.join(MARK_FILE).exists() && target::check_empty(dir, &[LOCK_FILE, MARK_FILE]).is_ok()
+    is_interrupted(dir) || dir.join(MARK_FILE).exists() && target::check_empty(dir, &NO_DATA_FILES).is_ok()
 }
 
 fn is_interrupted(dir: &Path) -> bool {

@@ -57,7 +57,7 @@ pub fn open_drill(
     rows.sort_by(|one, other| one.name.cmp(&other.name));
     AdoptingDb::of_copy(run.directory.state_file())?.forget_users_and_limits()?;
     let claim = moment.chain.last().id.claim;
-    let newer = newer::evidence(bucket, moment.chain.last(), None);
+    let newer = newer::evidence(bucket, moment.chain.last(), None).map(|it| it.text);
     let mut restored = run.finish(moment, Some(claim))?;
     // This unlocks the directory.
     drop(run);

@@ -12,7 +12,7 @@ use super::{
     moment::{RestoredMoment, read_chain},
     progress::Unit,
 };
-use crate::cuts::{Chain, ChainError, CutId, FileKind, Item, Target, show_time};
+use crate::cuts::{Chain, ChainError, CutId, FileKind, Item, Target, show_time, steps::Steps};
 
 /// The most removed users that a warning names.
 const NAMES_MAX: usize = 20;
@@ -117,14 +117,21 @@ impl CutAccess {
         let file = run.directory.later_state_file();
         let mut mark = None::<Vec<u8>>;
         let mut chunks = run.bucket.read_all(chain.keys());
-        let read = read_chain(run.bucket, chain, &mut chunks, &file, &|| step.add(1), &mut |item| {
-            if let Item::File { kind: FileKind::Access, at, bytes } = item {
-                let mark = mark.get_or_insert_default();
-                mark.truncate(at as usize);
-                mark.extend_from_slice(bytes);
-            }
-            Ok(())
-        });
+        let read = read_chain(
+            run.bucket,
+            (chain, &Steps::default()),
+            &mut chunks,
+            &file,
+            &|| step.add(1),
+            &mut |item| {
+                if let Item::File { kind: FileKind::Access, at, bytes } = item {
+                    let mark = mark.get_or_insert_default();
+                    mark.truncate(at as usize);
+                    mark.extend_from_slice(bytes);
+                }
+                Ok(())
+            },
+        );
         let security = read.and_then(|()| Ok(LaterSecurity::read(&ReadOnlyStateDb::open(&file)?)?));
         let removed = fs::remove_file(&file).map_err(failed(&file));
         let access =

@@ -48,11 +48,11 @@ use ottla_storage_files::{
     segment::Part,
 };
 use ottla_storage_local::{
-    Environment, Options, StateDb,
+    BucketWait, Environment, Options, StateDb,
     catalog::{Catalog, CatalogFile, FileName},
     formats::RestoredLogs,
 };
-use ottla_storage_state::{AdoptingDb, write_topic_list};
+use ottla_storage_state::{AdoptingDb, ReadOnlyStateDb, write_topic_list};
 use ottla_storage_tools::{RESTORE_NOTE, RestoreNote, inspect::disk_warning, target::fence_clients};
 use ottla_text::amounts::counted;
 
@@ -72,7 +72,7 @@ pub(crate) use self::{directory::is_unfinished, newer::clean_stop};
 use crate::{
     bucket::Bucket,
     claims::{Claim, ClaimError, check_kind},
-    cuts::{Chain, CutId, Target, show_time},
+    cuts::{Chain, CutId, Target, show_time, steps::Step},
 };
 
 /// The most losses that a result lists.
@@ -177,8 +177,13 @@ impl<'a> Restore<'a> {
         let chain = Chain::to_restore(bucket, options.target)?;
         future_time::warn(options, store.0.clock.wall(), chain.last().time);
         let directory = NewDirectory::lock(&*store.0.disk, dir)?;
-        let moment =
-            directory.watch(RestoredMoment::download(store, &directory, bucket, chain, &options.progress))?;
+        let moment = directory.watch(RestoredMoment::download(
+            store,
+            &directory,
+            bucket,
+            (chain, options.target),
+            &options.progress,
+        ))?;
         // This refuses the database of a newer version.
         StateDb::read_topics(&directory.state_file())?;
         Ok((Self { environment: store.0, directory, bucket, options }, moment))
@@ -188,7 +193,7 @@ impl<'a> Restore<'a> {
         let mut later = LaterAccess::default();
         later.update(self, &mut moment)?;
         later.apply(self, &moment)?;
-        self.write_note(&moment, None)?;
+        self.write_note(&mut moment, None)?;
         self.finish(moment, None)
     }
 
@@ -205,34 +210,53 @@ impl<'a> Restore<'a> {
             approve(moment.access.as_ref()).map_err(RestoreError::Refused)?;
         }
         let claim = take_claim()?;
-        // Until now, a running broker could confirm further cuts, and let the base expire.
+        // Until now, a running broker could confirm further cuts and steps, and let the base expire.
         let chain = Chain::find(bucket, restore.target)?;
-        if chain.last() != moment.chain.last() {
+        if chain.last() != moment.chain.last()
+            || (restore.target == Target::Newest
+                && Step::list(bucket, chain.last().id)?.pop() != moment.steps.last())
+        {
             drop(moment);
             directory.remove_moment().map_err(failed(directory.path))?;
             moment = RestoredMoment::download(
                 (environment, options),
                 directory,
                 bucket,
-                chain,
+                (chain, restore.target),
                 &restore.progress,
             )?;
         }
         later.update(self, &mut moment)?;
         later.apply(self, &moment)?;
         // So the start continues this cut, and need not wait for a clone.
-        claim.journal().add_cut(moment.chain.last(), moment.logs.epoch(), true, &mut moment.logs.ends());
+        let (epoch, ends) = &moment.in_cut;
+        claim.journal().add_cut(moment.chain.last(), *epoch, true, &mut ends.iter().copied());
         claim.journal().add_stop(claim.number());
-        self.write_note(&moment, Some(claim.number()))?;
+        self.write_note(&mut moment, Some(claim.number()))?;
         self.finish(moment, Some(claim.number()))
     }
 
-    fn write_note(&self, moment: &RestoredMoment, claim: Option<u64>) -> Result<(), RestoreError> {
+    /// Decides whether the moment is [complete](RestoredMoment::is_complete), and tells that to the first start.
+    fn write_note(&self, moment: &mut RestoredMoment, claim: Option<u64>) -> Result<(), RestoreError> {
         let cut = moment.chain.last();
-        let newer = newer::evidence(self.bucket, cut, claim);
+        let earlier =
+            RestoreNote::in_settings(&ReadOnlyStateDb::open(&self.directory.state_file())?.settings()?);
+        // The original may have died during its own first start, before it had stored the gaps for its restore.
+        let lacks_gaps = earlier.is_some_and(|it| it.started.is_none() && !it.is_complete);
+        let db = AdoptingDb::of_copy(self.directory.state_file())?;
+        let evidence = newer::evidence(self.bucket, cut, claim);
+        let is_complete = claim.is_some()
+            && self.options.target == Target::Newest
+            && db.bucket_wait()? == BucketWait::On
+            && !lacks_gaps
+            && moment.holes.is_empty()
+            && evidence.as_ref().is_none_or(|it| !it.may_be_acknowledged);
+        let newer = evidence.filter(|_| !is_complete).map(|it| it.text);
         let stopped = newer::clean_stop(self.bucket, cut.id).filter(|_| moment.holes.is_empty());
-        let note = RestoreNote { point: Some(cut.time), newer, stopped, ..RestoreNote::default() };
-        Ok(AdoptingDb::of_copy(self.directory.state_file())?.store_note(RESTORE_NOTE, &note.to_text())?)
+        let note =
+            RestoreNote { point: Some(moment.time()), newer, stopped, is_complete, ..RestoreNote::default() };
+        moment.is_complete = is_complete;
+        Ok(db.store_note(RESTORE_NOTE, &note.to_text())?)
     }
 
     /// A takeover has a `claim`.
@@ -256,9 +280,9 @@ impl<'a> Restore<'a> {
         }
         let is_retention_paused = matches!(self.options.target, Target::At(_));
         self.write_state(&moment, is_retention_paused)?;
+        let time = moment.time();
         moment.logs.finish().map_err(failed(self.directory.path))?;
         let cut = moment.chain.last().id;
-        let time = moment.chain.last().time;
         let bytes = self.directory.complete()?;
         Ok(Restored { cut, time, topics: topics.len(), bytes, is_retention_paused, lost: losses.first })
     }
@@ -331,7 +355,9 @@ impl<'a> Restore<'a> {
         let dir = self.directory.path;
         let disk = &*self.environment.disk;
         let state = self.directory.state_file();
-        fence_clients(&state, self.environment.clock.wall(), &|| Ok(moment.logs.open_transactions()))?;
+        if !moment.is_complete {
+            fence_clients(&state, self.environment.clock.wall(), &|| Ok(moment.logs.open_transactions()))?;
+        }
         let db = AdoptingDb::of_copy(state.clone())?;
         db.skip_schema_ids(self.environment.clock.wall().max(moment.chain.last().time))?;
         if pauses_retention {

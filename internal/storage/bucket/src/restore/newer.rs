@@ -4,7 +4,7 @@ use ottla_records::TimestampMs;
 
 use crate::{
     bucket::{Bucket, BucketError},
-    claims::newest_claim,
+    claims::{is_announcement, newest_claim},
     cuts::{
         Base, Cut, CutId,
         keys::{self, BASES, CUTS, DELETED, Link, PARTS, STOPS, Stop},
@@ -12,11 +12,20 @@ use crate::{
     },
 };
 
-/// The strongest evidence, as a sentence. `own_claim` is that of a takeover.
-pub(super) fn evidence(bucket: &Bucket, restored: &Cut, own_claim: Option<u64>) -> Option<String> {
+pub(super) struct Evidence {
+    /// A sentence.
+    pub(super) text: String,
+    /// Whether a later cut may have been complete. Otherwise a broker that waits for its bucket has acknowledged nothing of that data.
+    pub(super) may_be_acknowledged: bool,
+}
+
+/// The strongest evidence. `own_claim` is that of a takeover.
+pub(super) fn evidence(bucket: &Bucket, restored: &Cut, own_claim: Option<u64>) -> Option<Evidence> {
     // The restore itself has all that it needs.
-    find(bucket, restored, own_claim)
-        .unwrap_or_else(|error| Some(format!("the search for later restore points has failed: {error}")))
+    find(bucket, restored, own_claim).unwrap_or_else(|error| {
+        let text = format!("the search for later restore points has failed: {error}");
+        Some(Evidence { text, may_be_acknowledged: true })
+    })
 }
 
 /// When the original has stopped, if the cut had all its changes then.
@@ -25,7 +34,12 @@ pub(crate) fn clean_stop(bucket: &Bucket, restored: CutId) -> Option<TimestampMs
     Stop::parse(&first.ok()?).filter(|stop| stop.after == restored).map(|stop| stop.time)
 }
 
-fn find(bucket: &Bucket, restored: &Cut, own_claim: Option<u64>) -> Result<Option<String>, BucketError> {
+/// The claim that a takeover has followed. Its announcement shows no start.
+fn claim_before(bucket: &Bucket, own: u64) -> Result<u64, BucketError> {
+    Ok(own - 1 - u64::from(is_announcement(bucket, own - 1)?))
+}
+
+fn find(bucket: &Bucket, restored: &Cut, own_claim: Option<u64>) -> Result<Option<Evidence>, BucketError> {
     let CutId { claim, number } = restored.id;
     let base = bucket.list(BASES, None).find_map(|key| key.map(|key| Base::parse(&key)).transpose());
     let mut later = base.transpose()?.map(|base| base.cut).filter(|cut| cut.id > restored.id);
@@ -42,15 +56,19 @@ fn find(bucket: &Bucket, restored: &Cut, own_claim: Option<u64>) -> Result<Optio
         let is_later = |key: &String| *key >= first && keys::numbers(folder, key).is_some();
         listing.find(|key| key.as_ref().map_or(true, is_later)).transpose().map(|key| key.is_some())
     };
-    Ok(Some(if let Some(later) = later {
+    // The head that was on its way during a takeover can arrive late, but its broker then finds the new claim.
+    let next = CutId { claim, number: number.saturating_add(1) };
+    let may_be_acknowledged = later.as_ref().is_some_and(|it| it.id != next) || has_lost_cut;
+    let text = if let Some(later) = later {
         format!("the backup has later restore points, up to {}", show_time(later.time))
     } else if has_lost_cut {
         "the backup names a later restore point, which is missing".into()
     } else if has_from(PARTS, restored.parts.end)? || has_from(DELETED, number.saturating_add(1))? {
         "the backup has parts of a later restore point, which is incomplete".into()
-    } else if own_claim.map_or_else(|| newest_claim(bucket), |own| Ok(own - 1))? > claim {
+    } else if own_claim.map_or_else(|| newest_claim(bucket), |own| claim_before(bucket, own))? > claim {
         "a broker has started on the backup after the restore point, and none of its changes are there".into()
     } else {
         return Ok(None);
-    }))
+    };
+    Ok(Some(Evidence { text, may_be_acknowledged }))
 }

@@ -2,7 +2,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, TopicRow, TopicState};
+use ottla_storage::{ORDER_TOPIC, ORDER_VIEW, TopicRow, TopicState, mirroring::MIRROR_STATE};
 use ottla_storage_local::{Environment, LocalStorage, Options, StateDb, bucket::RemoteOptions};
 use ottla_storage_state::AdoptingDb;
 
@@ -14,6 +14,8 @@ pub struct OpenTopic {
     pub storage: LocalStorage,
     /// The topic as it was, with its settings.
     pub row: TopicRow,
+    /// Its view, if it is ordered.
+    pub view: Option<TopicRow>,
     pub restored: Restored,
 }
 
@@ -30,9 +32,12 @@ pub fn open_topic(
     let (run, moment) = Restore::begin((&environment, options), dir, bucket, restore)?;
     let topics = StateDb::read_topics(&run.directory.state_file())?;
     let named = |name: &str| topics.iter().find(|it| it.state == TopicState::Live && it.name == name);
-    let Some(row) = named(name).cloned() else { return Ok(None) };
+    let Some(mut row) = named(name).cloned() else { return Ok(None) };
+    // No client may set this.
+    row.settings.remove(MIRROR_STATE);
     // The open transactions of a view end together with those of its ordered topic.
     let partner = [ORDER_VIEW, ORDER_TOPIC].iter().find_map(|it| named(row.settings.get(*it)?));
+    let view = row.settings.get(ORDER_VIEW).and(partner).cloned();
     let kept = Vec::from_iter(partner.into_iter().chain([&row]).map(|it| it.id));
     AdoptingDb::of_copy(run.directory.state_file())?.keep_only(&kept)?;
     let claim = moment.chain.last().id.claim;
@@ -40,7 +45,7 @@ pub fn open_topic(
     // This unlocks the directory.
     drop(run);
     let storage = open_without_downloads(environment, dir, options, bucket)?;
-    Ok(Some(OpenTopic { storage, row, restored }))
+    Ok(Some(OpenTopic { storage, row, view, restored }))
 }
 
 /// Opens a restored directory, whose remote files stay in the bucket.

@@ -2,6 +2,7 @@
 //!
 //! Each document is a version byte, lists that begin with their counts, and a CRC-32C. Numbers are big-endian.
 
+pub(crate) mod access;
 mod directory;
 mod earlier_copy;
 mod finding;

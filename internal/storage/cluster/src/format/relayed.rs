@@ -227,7 +227,9 @@ fn get_result(input: &mut &[u8]) -> Result<Result<Appended, AppendError>, Format
 fn put_error(out: &mut Vec<u8>, error: &AppendError) {
     let (kind, numbers): (u8, &[i64]) = match *error {
         // Another broker takes over from an owner that has stopped.
-        AppendError::Moved | AppendError::Failed(_) => (0, &[]),
+        AppendError::Moved | AppendError::NotCopied(_) | AppendError::Closed | AppendError::Failed(_) => {
+            (0, &[])
+        }
         AppendError::Unavailable | AppendError::DiskFull | AppendError::Backlog | AppendError::ReadOnly => {
             (1, &[])
         }

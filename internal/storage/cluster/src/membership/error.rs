@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::{meta::Lost, objects::ObjectError};
+use crate::{format::FormatError, meta::Lost, objects::ObjectError};
 
 /// The reasons why a broker cannot join its cluster.
 #[derive(Clone, Debug, Error)]
@@ -33,6 +33,12 @@ pub enum JoinError {
         "the object `cluster` in the bucket is damaged, so no broker can start. Delete it, and a broker writes it again"
     )]
     DamagedToken,
+    /// The database is older than the bucket, and nothing tells which access was revoked since.
+    #[error(
+        "the object `access` in the bucket cannot be read: {0}. So this older database could bring back revoked access. Put \
+         the object back. Or delete it, and repeat the later removals of users and ACLs and the changes of passwords"
+    )]
+    UnreadableAccess(FormatError),
     /// A broker without a database keeps its copy in the bucket.
     #[error("this bucket holds the copy of a single broker; give the cluster another bucket or prefix")]
     SingleBroker,

@@ -1,15 +1,20 @@
-//! Leaves a [gap](ottla_storage::gaps) at the end of each log after a restore, while no broker serves the logs.
+//! Leaves a [gap](ottla_storage::gaps) at the end of each log after a restore, while no broker serves the logs. The target of a
+//! mirror [gets its gap later](ottla_storage::mirroring).
 //!
 //! The batches come before the note that lists them, because readers skip a listed gap. An interrupted takeover begins again, and
 //! leaves a second gap.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
 
 use ottla_records::{LeaderEpoch, LogId, Offset, TimestampMs};
 use ottla_storage::{
-    Clock, Shard, StateStoreError, TopicState,
+    Clock, Shard, StateStoreError, TopicRow, TopicState,
     gaps::{StoredGaps, gap_batches, restore_gap},
     last_running_time,
+    mirroring::{MirrorProgress, MirrorState},
 };
 
 use super::load;
@@ -34,19 +39,24 @@ pub(super) async fn leave_gaps(member: &Member, incarnation: &Incarnation) -> Re
     let point = stored_time.and_then(|(_, stored)| Some(*last_running_time(&stored)?.start()));
     let length = restore_gap(point, member.time.wall());
     let ends = read_ends(member, incarnation).await?;
-    for logs in Vec::from_iter(ends.iter()).chunks(LOGS_PER_OBJECT) {
+    let mut topics = member.stores.load().await?;
+    topics.retain(|topic| topic.state == TopicState::Live);
+    let postponed = postpone_for_mirrors(member, incarnation, &topics, &ends, length).await?;
+    let mut skipping = Vec::from_iter(ends.iter());
+    skipping.retain(|(log, _)| !postponed.contains(*log));
+    for logs in skipping.chunks(LOGS_PER_OBJECT) {
         let object = object_with_gaps(incarnation, logs, length, member.time.wall());
         incarnation.meta.change(Change { object: Some(object), ..Change::default() }).await?;
         incarnation.meta.keep_alive().await?;
     }
-    let topics = member.stores.load().await?;
     loop {
         let seen = incarnation.meta.versions().await?.settings;
         let earlier = StoredGaps::load(&*member.stores).await?;
         let mut gaps = StoredGaps::default();
-        for topic in topics.iter().filter(|it| it.state == TopicState::Live) {
+        for topic in &topics {
             for (partition, log) in topic.logs.iter().enumerate() {
                 if let Some((offsets, _)) = ends.get(log) {
+                    let length = if postponed.contains(log) { 0 } else { length };
                     gaps.add(&earlier, topic.id, partition, offsets.clone(), length);
                 }
             }
@@ -55,6 +65,34 @@ pub(super) async fn leave_gaps(member: &Member, incarnation: &Incarnation) -> Re
             return Ok(());
         }
     }
+}
+
+/// Stores the gap's length with each target of a mirror. Returns the logs of these topics.
+async fn postpone_for_mirrors(
+    member: &Member,
+    incarnation: &Incarnation,
+    topics: &[TopicRow],
+    ends: &BTreeMap<LogId, LogEnd>,
+    length: i64,
+) -> Result<BTreeSet<LogId>, StateStoreError> {
+    let progress = MirrorProgress::load(&*member.stores).await?;
+    let mut postponed = BTreeSet::new();
+    for topic in topics {
+        let has_only_copies =
+            progress.covers(topic.id, topic.logs.iter().map(|log| Some(ends.get(log)?.0.end)));
+        let Some(state) = MirrorState::of_stored(&topic.settings).after_restore(length, has_only_copies)
+        else {
+            continue;
+        };
+        let mut settings = topic.settings.clone();
+        state.store_in(&mut settings);
+        // All other brokers are fenced, so none has changed the topic.
+        if member.stores.set_settings(topic.id, settings, u64::MAX).await? {
+            postponed.extend(topic.logs.iter().copied());
+        }
+        incarnation.meta.keep_alive().await?;
+    }
+    Ok(postponed)
 }
 
 /// Leaves out the withheld logs. They need a repair, which leaves a gap too.

@@ -5,7 +5,7 @@ use std::{convert::Infallible, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{
-    Previous, clock,
+    Previous, access, clock,
     error::JoinError,
     heartbeats::DEAD_AFTER,
     keys,
@@ -91,6 +91,12 @@ async fn enter(
     if member.bucket.is_database() {
         staying_alive(&*incarnation.meta, check_no_bucket(&*incarnation.meta)).await??;
     }
+    // A running broker that has lost no commit goes on while the bucket is down.
+    let checks_access = !member.bucket.is_database() && (is_outdated || !was_running);
+    if checks_access && is_outdated {
+        let apply = Box::pin(access::apply_before_takeover(member, &*incarnation.meta));
+        staying_alive(&*incarnation.meta, apply).await??;
+    }
     if is_outdated && let Err(error) = take_over(member, &incarnation, was_running).await {
         if may_repeat || !must_stop {
             return Err(Lost(error.to_string().into()).into());
@@ -122,6 +128,9 @@ async fn enter(
         Err(error) if is_outdated || !was_running => Err(error.into()),
         // A running broker goes on while the bucket is down.
         Ok(true) | Err(_) => {
+            if checks_access {
+                staying_alive(&*incarnation.meta, Box::pin(access::catch_up(member, &incarnation))).await??;
+            }
             meta.keep();
             Ok(Some(incarnation))
         }

@@ -9,6 +9,7 @@
 //! | `standby` | whether a failover can lose records |
 //! | `last_commit` | the file that exposes a snapshot of a database without a bucket |
 //! | `restore` | taking over after a restore |
+//! | `access`, `revocations` | the bucket's list of users and ACLs, and the access that a restore must not bring back |
 //! | `gaps` | the offsets that the logs skip after a restore |
 //! | `heartbeats` | showing that this broker is alive, and fencing those that are not |
 //! | `lease` | until when no other broker fences this one |
@@ -22,6 +23,7 @@
 //! | `shards` | taking shards and handing them over |
 //! | `load` | reading the logs of a shard |
 
+mod access;
 mod balance;
 mod busy;
 mod clock;
@@ -37,6 +39,7 @@ mod lease;
 mod load;
 mod owner;
 mod restore;
+mod revocations;
 mod server;
 mod shards;
 mod space;
@@ -63,6 +66,7 @@ use tokio::{
 pub use self::error::JoinError;
 use self::health::Health;
 pub(crate) use self::{
+    access::{AccessWaiters, back_up_access},
     heartbeats::fence_itself,
     lease::Lease,
     owner::needs_takeover,
@@ -115,6 +119,7 @@ pub(crate) struct Member {
     pub(crate) follower: Arc<Follower>,
     pub(crate) stores: Box<dyn StateStores>,
     pub(crate) lease: Arc<Lease>,
+    pub(crate) access_waiters: AccessWaiters,
     /// The shards that this broker offers to own together.
     pub(crate) together: watch::Sender<ShardSet>,
 }
@@ -195,6 +200,7 @@ async fn run(
         lost = incarnation.meta.watch_server() => lost,
         lost = Box::pin(mark::keep(bucket, &*member.database, &incarnation)) => lost,
         lost = Box::pin(owner::keep(member, &incarnation)) => lost,
+        lost = Box::pin(access::keep(member, &incarnation)) => lost,
         lost = Box::pin(last_commit::keep(member, &incarnation)) => lost,
         lost = Box::pin(write::commit_objects(state, &writer.cache, &**time, &incarnation)) => lost,
         lost = Box::pin(write::upload_objects(writer, &incarnation)) => lost,

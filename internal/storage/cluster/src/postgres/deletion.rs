@@ -8,26 +8,25 @@ use super::{
     session::Session,
 };
 use crate::{
-    meta::{HOLD, Lost},
+    meta::Lost,
     objects::{IncarnationId, ObjectId},
 };
 
-/// A query for the start of the hold, if one is in effect. `$1` is [`HOLD`] in seconds.
+/// A query for the start of the hold, if one is in effect.
 macro_rules! hold_start {
     () => {
-        "(SELECT began FROM (SELECT to_timestamp(nullif(encode(value, 'escape'), '')::float8) AS began FROM fact WHERE name = 'hold' OFFSET 0) hold
-          WHERE began > now() - make_interval(secs => $1))"
+        "(SELECT to_timestamp(nullif(encode(value, 'escape'), '')::float8) FROM fact WHERE name = 'hold' AND value <> '')"
     };
 }
 pub(super) use hold_start;
 
-/// A condition for the rows of `dead` that no hold spares. It needs the same parameter.
+/// A condition for the rows of `dead` that no hold spares.
 macro_rules! is_not_held {
     () => {
         concat!(
             "(NOT EXISTS ",
             $crate::postgres::deletion::hold_start!(),
-            " OR since <= now() - 2 * make_interval(secs => $1) OR life IN (SELECT life FROM life WHERE ended_at IS NULL OR ended_at > ",
+            " OR life IN (SELECT life FROM life WHERE ended_at IS NULL OR ended_at > ",
             $crate::postgres::deletion::hold_start!(),
             "))"
         )
@@ -44,7 +43,7 @@ pub(super) async fn begin_hold(session: &Session) -> Result<(), Lost> {
 }
 
 pub(super) async fn has_hold(session: &Session) -> Result<bool, Lost> {
-    Ok(!session.read(sql!(hold_start!(), HOLD.as_secs_f64())).await?.is_empty())
+    Ok(!session.read(sql!(hold_start!())).await?.is_empty())
 }
 
 pub(super) async fn dead_objects(
@@ -53,11 +52,10 @@ pub(super) async fn dead_objects(
     skip: usize,
 ) -> Result<Vec<ObjectId>, Lost> {
     let query = sql!(
-        concat!("SELECT life, seq FROM dead WHERE since <= now() - make_interval(secs => $2) AND ", is_not_held!(), "
+        concat!("SELECT life, seq FROM dead WHERE since <= now() - make_interval(secs => $1) AND ", is_not_held!(), "
          AND 'o/' || lpad(to_hex(life), 16, '0') || '/' || lpad(to_hex(seq), 12, '0') NOT IN (
              SELECT (regexp_matches(encode(value, 'escape'), 'origin=([^@]+)@', 'g'))[1] FROM fact WHERE name LIKE 'damage:%')
-         ORDER BY since, life, seq LIMIT 1000 OFFSET $3"),
-        HOLD.as_secs_f64(),
+         ORDER BY since, life, seq LIMIT 1000 OFFSET $2"),
         age.as_secs_f64(),
         skip as i64,
     );

@@ -87,7 +87,7 @@ pub use self::{
 use self::{connection::Sql, schema::Schema, session::Session, url::Target};
 use crate::{
     candidates::first_primary,
-    meta::{Database, HOLD, Lost, Meta},
+    meta::{Database, Lost, Meta},
     objects::IncarnationId,
     options::Spawn,
 };
@@ -219,7 +219,6 @@ impl Postgres {
                     current_setting('synchronous_standby_names') <> '', current_setting('autovacuum')::boolean,
                     (SELECT coalesce(extract(epoch FROM now() - min(since)), 0)::bigint FROM dead WHERE ", deletion::is_not_held!(), "),
                     (SELECT sum(pg_total_relation_size(oid))::bigint FROM pg_class WHERE relnamespace = quote_ident(current_schema())::regnamespace AND relkind = 'r')"),
-            HOLD.as_secs_f64(),
         );
         let facts = |row: &Row| ServerFacts {
             version: row.get(0),

@@ -9,8 +9,8 @@
 //!    - It never got a row: its uploader has discarded it, or has [ended](Sweep::find_orphans) [some time](ORPHAN_AGE_MAX) ago.
 //! 2. It has been dead for the deletion delay, because a backup of the database may still name it.
 //! 3. The database has the [identity](crate::identity) that its tables store: it is the original or a standby of it, or the
-//!    operator has confirmed it. A restored dump deletes nothing before that. Older objects also wait for a week after
-//!    a takeover, because a disk snapshot looks like a standby.
+//!    operator has confirmed it. A restored dump deletes nothing before that. After a takeover, older objects also
+//!    wait for the operator, because a disk snapshot looks like a standby.
 //! 4. The bucket's mark shows that this database is the current copy.
 //!
 //! One broker *sweeps* for the cluster: the owner of the first shard. It does no harm if two do. An object that the bucket refuses

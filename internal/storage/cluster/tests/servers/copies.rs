@@ -214,11 +214,12 @@ async fn a_hold_spares_the_objects_of_earlier_and_unknown_incarnations() {
     observer.sql("UPDATE dead SET since = now() WHERE seq = 2").await;
     assert!(member.stores.facts().await.unwrap().oldest_dead_object < Duration::from_hours(1));
     observer.sql("UPDATE dead SET since = now() - interval '15 days' WHERE seq = 3").await;
-    check(true, &[2, 3]).await;
-    for ended in ["", &observer.sql("SELECT extract(epoch FROM now() - interval '169 hours')").await] {
-        meta.store_fact(Fact::Hold, ended).await.unwrap();
-        check(false, &[1, 2, 3]).await;
-    }
+    check(true, &[2]).await;
+    let long_ago = observer.sql("SELECT extract(epoch FROM now() - interval '100 days')").await;
+    meta.store_fact(Fact::Hold, &long_ago).await.unwrap();
+    assert!(meta.has_hold().await.unwrap());
+    meta.store_fact(Fact::Hold, "").await.unwrap();
+    check(false, &[1, 2, 3]).await;
 }
 
 #[tokio::test]

@@ -1,10 +1,10 @@
-//! After a takeover that nobody has confirmed, older objects stay for a week.
+//! After a takeover, older objects stay until somebody confirms it.
 
 use std::time::Duration;
 
 use ottla_records::LogId;
 use ottla_storage::{Storage, TopicRow};
-use ottla_storage_cluster::{Options, meta::HOLD};
+use ottla_storage_cluster::Options;
 use ottla_storage_sim::SimCluster;
 use tokio::time::{advance, sleep};
 
@@ -12,6 +12,8 @@ use super::{
     broker::{Broker, LARGE, batch, cluster, options, seconds},
     identity::code,
 };
+
+const MONTH: Duration = Duration::from_hours(30 * 24);
 
 /// Writes a large batch, and returns the key of its object.
 async fn upload(cluster: &SimCluster, broker: &Broker, log: LogId) -> String {
@@ -57,19 +59,14 @@ async fn on_snapshot() -> (SimCluster, TopicRow, Broker, String) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_older_objects_stay_and_a_restart_neither_ends_nor_prolongs_the_week() {
+async fn only_older_objects_stay_and_neither_time_nor_a_restart_ends_the_hold() {
     let (cluster, topic, broker, older) = on_snapshot().await;
     let first_code = code(&broker).unwrap();
     let newer = upload(&cluster, &broker, topic.logs[0]).await;
-    let broker = restart(&cluster, &topic, broker, HOLD - seconds(3600), false).await;
+    let broker = restart(&cluster, &topic, broker, MONTH, false).await;
     empty(&broker, topic.logs[0]).await;
     assert!(cluster.keys().contains(&older) && !cluster.keys().contains(&newer));
     assert_eq!(code(&broker), Some(first_code));
-
-    let broker = restart(&cluster, &topic, broker, seconds(3000), false).await;
-    assert!(cluster.keys().contains(&older));
-    sleep(seconds(600)).await;
-    assert_eq!((code(&broker), cluster.keys()), (None, Vec::new()));
 }
 
 #[tokio::test(start_paused = true)]
@@ -91,10 +88,10 @@ async fn a_live_code_ends_one_hold() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn repeated_takeovers_keep_no_object_for_ever() {
+async fn repeated_takeovers_free_no_object() {
     let (cluster, topic, mut broker, older) = on_snapshot().await;
-    for stays in [true, true, false] {
-        broker = restart(&cluster, &topic, broker, HOLD * 3 / 4, true).await;
-        assert_eq!((code(&broker).is_some(), cluster.keys().contains(&older)), (true, stays));
+    for _ in 0..2 {
+        broker = restart(&cluster, &topic, broker, MONTH, true).await;
+        assert!(code(&broker).is_some() && cluster.keys().contains(&older));
     }
 }

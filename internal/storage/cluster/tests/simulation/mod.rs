@@ -1,5 +1,6 @@
 //! The storage over a simulated database and bucket, on a paused runtime.
 
+mod access;
 mod balance;
 pub mod broker;
 mod calls;

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ottla_records::{Offset, TimestampMs};
 use ottla_storage::{
-    GroupChange, GroupKind, GroupRow, GroupStore, MemberRow, SeededRandom, Storage,
+    GroupChange, GroupKind, GroupRow, GroupStore, MemberRow, SeededRandom, Storage, TopicStore,
     gaps::{SKIPPED_OFFSETS, StoredGaps},
+    mirroring::MirrorState,
 };
 use ottla_storage_cluster::{Options, Stranded, StrandedError};
 use ottla_storage_sim::SimHost;
@@ -149,6 +150,24 @@ async fn no_offset_is_used_again_after_a_restore() {
         assert_eq!(broker.numbers(topic.logs[0]).await, [0, 1]);
         assert!(cluster.check().await.unwrap().problems.is_empty());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restore_stores_the_gap_of_a_mirrors_target_for_later() {
+    let (cluster, topic) = cluster(1).await;
+    let mut settings = topic.settings.clone();
+    MirrorState::Target.store_in(&mut settings);
+    assert!(cluster.stores().set_settings(topic.id, settings, u64::MAX).await.unwrap());
+    let original = Broker::start(&cluster, &topic, tiny(1)).await;
+    original.write(topic.logs[0], batch(0, LARGE)).await.unwrap();
+    let backup = cluster.backup();
+    original.storage.close().await.unwrap();
+
+    cluster.restore(backup);
+    let broker = Broker::start(&cluster, &topic, tiny(1)).await;
+    let rows = broker.storage.topics().load().await.unwrap();
+    assert_eq!(MirrorState::of_stored(&rows[0].settings), MirrorState::Restored { gap: SKIPPED_OFFSETS });
+    assert_eq!(broker.write(topic.logs[0], batch(1, LARGE)).await.unwrap().base_offset, Offset(1));
 }
 
 #[tokio::test(start_paused = true)]

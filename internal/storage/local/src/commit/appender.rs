@@ -1,16 +1,22 @@
 //! The appender of a thread. It leaves batches in its append queue, and wakes the WAL thread.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
 };
 
 use async_trait::async_trait;
 use ottla_storage::{AppendError, Appender, BoxFuture, DeliveryReceiver, Log, Produced, Sender, Ticket};
-use tokio::sync::Notify;
+use tokio::{sync::Notify, time::timeout};
 
 use super::{append_queue::AppendQueue, arrivals::Arrivals, inbox::WalInbox};
 use crate::{log::LocalLog, space::Space, wal::Arena};
+
+/// How often a producer that waits for an upload checks whether the broker has begun to refuse records.
+const DEADLINE_CHECK: Duration = Duration::from_millis(250);
 
 /// The appender of one network thread.
 pub struct LocalAppender {
@@ -71,6 +77,9 @@ impl LocalAppender {
     }
 
     async fn wait_for_space(&self, bytes: usize) {
+        while self.inbox.upload_room.is_full() && !self.inbox.deadline.has_passed() {
+            let _ = timeout(DEADLINE_CHECK, self.inbox.upload_room.wait()).await;
+        }
         let Some(space) = &self.space else { return self.arena.wait_for_space(bytes).await };
         // On a full disk, no memory of the arena becomes free. `append` then refuses the batch.
         tokio::select! {
@@ -93,6 +102,9 @@ impl LocalAppender {
         if self.space.as_ref()?.is_full() {
             return Some(AppendError::DiskFull);
         }
+        if ottla_storage::deletion_notes(log).is_closed() {
+            return Some(AppendError::Closed);
+        }
         let is_refused = |log: &dyn Log| ottla_storage::deletion_notes(log).is_refused();
         if is_refused(log) || batch.order_view.as_deref().is_some_and(is_refused) {
             return Some(AppendError::Backlog);
@@ -108,7 +120,7 @@ impl Appender for LocalAppender {
     }
 
     fn is_ready(&self, bytes: usize) -> bool {
-        self.arena.has_space(bytes)
+        self.arena.has_space(bytes) && !self.inbox.upload_room.is_full()
     }
 
     async fn ready(&self, bytes: usize) {

@@ -1,4 +1,4 @@
-//! The time after which appenders refuse batches, for `bucket.max.lag.ms` and for the lease of `bucket.failover`.
+//! The time after which appenders refuse batches, for `bucket.max.lag.ms`, for `durability = "bucket"`, and for the lease of `bucket.failover`.
 //!
 //! The copier keeps moving it forward. So the refusal also begins if the copier hangs, or if the whole broker was frozen.
 

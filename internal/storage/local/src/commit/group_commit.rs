@@ -144,6 +144,7 @@ impl Commit {
             placements.iter().for_each(|it| changes.note(&it.append.log, it.append.header.length));
             log_starts.iter().for_each(|new| changes.note(&new.log, 0));
         }
+        let is_hidden = uncopied.as_ref().is_some_and(|it| it.hides_batches());
         let mut new_bytes = 0;
         for run in placements.chunk_by(|one, other| one.chunk == other.chunk) {
             let log = &run[0].append.log;
@@ -183,7 +184,9 @@ impl Commit {
             if bypassed.is_none() && append.log.queue() {
                 queues.flush.push(append.log.clone());
             }
-            notify_watchers(&append.log, &mut deliveries);
+            if !is_hidden {
+                notify_watchers(&append.log, &mut deliveries);
+            }
             let append_time = append.stamp.append_time();
             let answer = Appended { base_offset: placed.base, log_start, append_time, duplicate: false };
             append.answer(Ok(answer), &mut deliveries);

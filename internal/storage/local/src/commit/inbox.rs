@@ -14,11 +14,11 @@ use super::{
     append_queue::{AppendQueue, Chunk},
     arrivals::Arrivals,
     deadline::WriteDeadline,
-    deliveries::refuse,
+    deliveries::{deliver, deliveries_for, notify_watchers, refuse},
     sequencer::{ProducerStates, Sequencer},
     spacing::Pause,
 };
-use crate::{log::LocalLog, wal::Wakeup};
+use crate::{log::LocalLog, upload_room::UploadRoom, wal::Wakeup};
 
 /// Requests to the WAL thread, other than appends.
 pub(crate) enum Control {
@@ -62,6 +62,7 @@ pub(crate) struct WalInbox {
     /// The batches that an appender or the WAL thread has refused, because the disk was full or the deadline had passed.
     pub(crate) refusals: Arc<Mutex<Refusals>>,
     pub(crate) deadline: WriteDeadline,
+    pub(crate) upload_room: Arc<UploadRoom>,
 }
 
 impl WalInbox {
@@ -76,6 +77,14 @@ impl WalInbox {
     /// The append queues of all network threads.
     pub(super) fn append_queues(&self) -> Arc<[Arc<AppendQueue>]> {
         self.append_queues.lock().clone()
+    }
+
+    /// Tells the appenders that watch these logs that they have changed.
+    pub(crate) fn notify_watchers<'a>(&self, logs: impl IntoIterator<Item = &'a Arc<LocalLog>>) {
+        let append_queues = self.append_queues();
+        let mut deliveries = deliveries_for(&append_queues);
+        logs.into_iter().for_each(|log| notify_watchers(log, &mut deliveries));
+        deliver(&append_queues, deliveries);
     }
 
     /// Wakes the WAL thread for new batches, unless it pauses for more of them.

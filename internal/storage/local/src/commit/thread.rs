@@ -6,12 +6,7 @@ use std::{io, mem, time::Duration};
 
 use ottla_storage::{AppendError, Clock, Log, limit_of_age};
 
-use super::{
-    deliveries::{deliver, deliveries_for, notify_watchers},
-    group_commit::NewLogStart,
-    inbox::Control,
-    writer::WalWriter,
-};
+use super::{group_commit::NewLogStart, inbox::Control, writer::WalWriter};
 use crate::wal::NoSpace;
 
 /// Runs until it is told to stop, or until a write fails.
@@ -90,7 +85,7 @@ fn commit(writer: &mut WalWriter, log_starts: &mut Vec<NewLogStart>) -> io::Resu
         writer.refuse_for_space(count, log_starts);
     }
     for (log, base) in runs {
-        writer.bypass.end_run(&log, log.bounds().high_watermark > base, &mut writer.backlog);
+        writer.bypass.end_run(&log, log.stored_end() > base, &mut writer.backlog);
     }
     Ok(())
 }
@@ -109,10 +104,7 @@ fn handle_controls(
             Control::Forget { log, done } => {
                 writer.sequencer.forget(log.id());
                 writer.count_producers();
-                let append_queues = writer.inbox.append_queues();
-                let mut deliveries = deliveries_for(&append_queues);
-                notify_watchers(&log, &mut deliveries);
-                deliver(&append_queues, deliveries);
+                writer.inbox.notify_watchers([&log]);
                 let _ = done.send(());
             }
             Control::States { logs, after, answer } => {

@@ -62,7 +62,7 @@ impl RunWriter {
         urgency: &dyn Fn() -> Urgency,
     ) -> io::Result<()> {
         // Later batches wait for the next call. Otherwise a busy log would keep the others waiting.
-        let end = log.bounds().high_watermark;
+        let end = log.stored_end();
         let has_more = |view: &LogView| view.flushed_end < end && view.unflushed_bytes() >= keep as u64;
         while self.flush_run(log, &has_more, u64::MAX, urgency)? > 0 {}
         Ok(())

@@ -38,7 +38,7 @@ pub(crate) use self::{
         read_blocks,
     },
     unsorted_rest::UnsortedRest,
-    view::{Location, TAIL_ENTRY_COST, TailEntry},
+    view::{Location, LogEnd, TAIL_ENTRY_COST, TailEntry},
 };
 pub use self::{epochs::Epochs, read::read_sealed, view::LogView};
 use self::{lease::SegmentLocks, state::LogState};
@@ -93,6 +93,11 @@ impl LocalLog {
     /// Reads the state under its lock. `read` must be short and must not wait.
     pub(crate) fn view<T>(&self, read: impl FnOnce(&LogView) -> T) -> T {
         self.state.read(read)
+    }
+
+    /// The offset after the last batch on the disk. Readers may not see that far yet.
+    pub(crate) fn stored_end(&self) -> Offset {
+        self.view(|view| view.high_watermark)
     }
 
     /// The segment that begins at this offset.
@@ -250,7 +255,7 @@ impl Log for LocalLog {
     }
 
     fn end_of_epoch(&self, epoch: LeaderEpoch) -> Option<EpochEnd> {
-        self.view(|view| view.epochs.end_of(epoch, view.high_watermark))
+        self.view(|view| view.epochs.end_of(epoch, view.bounds().high_watermark))
     }
 
     fn find_by_time(self: Arc<Self>, wanted: TimeQuery) -> BoxFuture<Result<Option<FoundRecord>, ReadError>> {

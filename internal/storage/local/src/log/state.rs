@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use super::{
     invariants,
     lease::{Lease, WriteLock},
-    view::{Location, LogView, TailEntry},
+    view::{Location, LogEnd, LogView, TailEntry},
 };
 use crate::segment::Segment;
 
@@ -69,6 +69,22 @@ impl LogState {
             view.push(entry, now);
             view.transactions.apply(header, outcome);
             view.log_start
+        })
+    }
+
+    /// Keeps all later batches from readers, until they are [revealed](Self::reveal).
+    pub(crate) fn hide_new_batches(&self) {
+        self.change("hide_new_batches", |view| {
+            view.readable_end = view.readable_end.or_else(|| Some(view.end()))
+        });
+    }
+
+    /// Lets readers see the log up to an end that it has had. Returns whether they see more now. No commit may be published meanwhile.
+    pub(crate) fn reveal(&self, end: LogEnd) -> bool {
+        self.change("reveal", |view| {
+            let before = view.readable_end.take();
+            view.readable_end = Some(end).filter(|it| it.high_watermark < view.high_watermark);
+            before.is_some_and(|it| it.high_watermark < end.high_watermark)
         })
     }
 

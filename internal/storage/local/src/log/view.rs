@@ -58,7 +58,10 @@ impl TailEntry {
 #[derive(Debug)]
 pub struct LogView {
     pub log_start: Offset,
+    /// The offset after the last batch on the disk.
     pub(crate) high_watermark: Offset,
+    /// Set while readers must not see the newest batches, because the bucket lacks them (`durability = "bucket"`).
+    pub(super) readable_end: Option<LogEnd>,
     /// The offset after the last record in a segment.
     pub flushed_end: Offset,
     pub epochs: Epochs,
@@ -85,6 +88,13 @@ pub struct LogView {
     pub(super) is_deleted: bool,
 }
 
+/// The high watermark and the last stable offset at one moment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogEnd {
+    pub(crate) high_watermark: Offset,
+    last_stable: Offset,
+}
+
 /// Where the record at an offset is.
 #[derive(Debug)]
 pub(crate) enum Location {
@@ -104,6 +114,7 @@ impl LogView {
         Self {
             log_start: start,
             high_watermark: start,
+            readable_end: None,
             flushed_end: start,
             epochs: Epochs::default(),
             transactions: LogTransactions::default(),
@@ -121,13 +132,21 @@ impl LogView {
         }
     }
 
+    /// The bounds that readers see.
     pub(crate) fn bounds(&self) -> LogBounds {
+        let end = self.readable_end.unwrap_or_else(|| self.end());
         LogBounds {
             log_start: self.log_start,
-            high_watermark: self.high_watermark,
-            last_stable: self.transactions.open.last_stable(self.log_start..self.high_watermark),
+            high_watermark: end.high_watermark,
+            last_stable: end.last_stable.max(self.log_start),
             leader_epoch: self.epochs.latest(),
         }
+    }
+
+    /// The end of all batches on the disk.
+    pub(crate) fn end(&self) -> LogEnd {
+        let last_stable = self.transactions.open.last_stable(self.log_start..self.high_watermark);
+        LogEnd { high_watermark: self.high_watermark, last_stable }
     }
 
     /// The length of its records in bytes.

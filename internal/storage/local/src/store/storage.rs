@@ -20,10 +20,10 @@ use async_trait::async_trait;
 use ottla_budget::RecordWorkers;
 use ottla_records::{LeaderEpoch, LogId, Offset};
 use ottla_storage::{
-    AppendError, Appender, BackupStatus, BoxFuture, Capabilities, CleanerPace, DamageReport, DataDir,
-    DeliveryReceiver, FaultHandler, GroupStore, Log, LogSettings, Produced, ProducerEntry, SchemaStore,
-    SecurityStore, SettingStore, SortingMetrics, Storage, StorageError, StorageMetrics, Ticket, TimeJudge,
-    TopicRow, TopicState, TopicStore,
+    AppendError, Appender, BackupError, BackupStatus, BoxFuture, Capabilities, CleanerPace, DamageReport,
+    DataDir, DeliveryReceiver, FaultHandler, GroupStore, Log, LogSettings, Produced, ProducerEntry,
+    SchemaStore, SecurityStore, SettingStore, SortingMetrics, Storage, StorageError, StorageMetrics, Ticket,
+    TimeJudge, TopicRow, TopicState, TopicStore,
     conditions::{Case, Conditions, catalogue::STORAGE_LACKS_CHECKSUMS},
 };
 use ottla_storage_files::{
@@ -348,10 +348,30 @@ impl Storage for LocalStorage {
         change.is_some_and(|it| it.copied.end < before.min(it.present.end))
     }
 
-    async fn back_up_now(&self) {
-        if let Some(backup) = &self.backup {
-            backup.back_up_now().await;
+    async fn back_up_now(&self) -> Result<(), BackupError> {
+        match &self.backup {
+            Some(backup) => backup.back_up_now().await,
+            None => Ok(()),
         }
+    }
+
+    fn waits_for_bucket(&self) -> bool {
+        self.backup.as_ref().is_some_and(|backup| backup.is_awaited())
+    }
+
+    fn wait_until_durable(&self) -> BoxFuture<Result<(), BackupError>> {
+        match self.backup.as_ref().filter(|backup| backup.is_awaited()) {
+            Some(backup) => backup.wait_until_copied(),
+            None => Box::pin(async { Ok(()) }),
+        }
+    }
+
+    fn backup_lacks_commit(&self, group: &str) -> bool {
+        self.state.has_uncopied_commit(group)
+    }
+
+    fn backup_lacks_transaction_of(&self, group: &str) -> bool {
+        self.state.has_uncopied_transaction(group)
     }
 
     fn lacks_lease(&self) -> bool {

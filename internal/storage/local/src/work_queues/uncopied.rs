@@ -15,7 +15,11 @@ use ottla_records::{LogId, Offset};
 use ottla_storage::{Clock, Log};
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::{log::LocalLog, segment::SegmentFiles};
+use crate::{
+    log::{LocalLog, LogEnd},
+    segment::SegmentFiles,
+    upload_room::UploadRoom,
+};
 
 /// How long batches are held for the next cut.
 const CUT_HOLD: Duration = Duration::from_secs(60);
@@ -34,6 +38,10 @@ pub(crate) struct LogChanges {
     logs: HashMap<LogId, ChangedLog>,
     /// The length of all batches since the tracking began.
     pub(crate) appended_bytes: u64,
+    /// The number of these batches, and of new log starts.
+    pub(crate) count: u64,
+    /// Set if readers see only the batches that the bucket has.
+    pub(crate) upload_room: Option<Arc<UploadRoom>>,
     /// How many moments were taken.
     pub(crate) moments: u64,
     /// Whether [`BACKLOG_HOLD`] applies.
@@ -57,6 +65,8 @@ pub(crate) struct LogChange {
     pub(crate) log: Arc<LocalLog>,
     pub(crate) copied: Range<Offset>,
     pub(crate) present: Range<Offset>,
+    /// The end when this was read.
+    pub(crate) end: LogEnd,
 }
 
 /// Keeps the batches after the next checkpoint readable for a base, until it is dropped or a newer one exists.
@@ -80,6 +90,8 @@ impl Uncopied {
             files,
             logs,
             appended_bytes,
+            count: 0,
+            upload_room: None,
             moments,
             holds_backlog,
             is_erasing,
@@ -127,11 +139,20 @@ impl LogChanges {
     /// Call this before a new batch or log start becomes visible.
     pub(crate) fn note(&mut self, log: &Arc<LocalLog>, bytes: usize) {
         self.appended_bytes += bytes as u64;
+        self.count += 1;
+        if let Some(room) = &self.upload_room {
+            room.add(bytes as u64);
+            log.state.hide_new_batches();
+        }
         self.logs.entry(log.id()).or_insert_with(|| ChangedLog {
             log: log.clone(),
             copied: offsets_of(log),
             held_since: Some(self.clock.monotonic()),
         });
+    }
+
+    pub(crate) fn hides_batches(&self) -> bool {
+        self.upload_room.is_some()
     }
 
     /// The changes so far. The state database already has the deletion of each log that this leaves out.
@@ -187,7 +208,7 @@ impl LogChanges {
 
 impl LogChange {
     pub(crate) fn new(log: Arc<LocalLog>, copied: Range<Offset>) -> Self {
-        Self { present: offsets_of(&log), log, copied }
+        Self { present: offsets_of(&log), end: log.view(|view| view.end()), log, copied }
     }
 }
 

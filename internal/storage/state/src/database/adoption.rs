@@ -94,6 +94,10 @@ impl AdoptingDb {
         self.transact(&|db| Ok((topics::load(db)?, LogId(topics::next_log_id(db)?.cast_unsigned()))))
     }
 
+    pub fn bucket_wait(&self) -> Result<super::BucketWait, StateError> {
+        self.transact(&super::bucket_wait::load)
+    }
+
     pub fn has_security(&self) -> Result<bool, StateError> {
         self.transact(&|db| security::load(db).map(|rows| !rows.users.is_empty() || !rows.acls.is_empty()))
     }

@@ -12,6 +12,7 @@
 
 mod adoption;
 mod arrivals;
+mod bucket_wait;
 pub(crate) mod catalog_tables;
 mod check;
 mod erasure;
@@ -50,7 +51,7 @@ use std::{
     fmt, fs, io,
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, OnceLock,
         mpsc::{self, Sender},
     },
     thread::JoinHandle,
@@ -69,6 +70,7 @@ use tokio::sync::oneshot;
 
 pub use self::{
     adoption::{AdoptedState, AdoptingDb, GroupOffsets, PLACEHOLDER},
+    bucket_wait::BucketWait,
     check::StateProblem,
     error::StateError,
     listing::{check_database, unusable, write_topic_list},
@@ -80,6 +82,16 @@ pub use self::{
     reserve::DiskReserve,
     revocations::LaterSecurity,
 };
+use self::{
+    bucket_wait::UncopiedCommits,
+    erasure::{JournalErasure, SharedClock},
+    mapped_pages::guard_mapped_pages,
+    open::{WritableDb, open_reader, open_second},
+    pages::{PageScrubber, PageVersions},
+    reader::run_reader,
+    repeats::Repeats,
+    writer::{Job, SharedPendingWrites, Work, Writer, run_checkpointer},
+};
 pub(crate) use self::{
     catalog_tables::HAS_PIECES,
     error::RequestError,
@@ -88,15 +100,6 @@ pub(crate) use self::{
     rebuild::write_with_trailer,
     statements::run,
     topics::{next_log_id, next_producer_id},
-};
-use self::{
-    erasure::{JournalErasure, SharedClock},
-    mapped_pages::guard_mapped_pages,
-    open::{WritableDb, open_reader, open_second},
-    pages::{PageScrubber, PageVersions},
-    reader::run_reader,
-    repeats::Repeats,
-    writer::{Job, SharedPendingWrites, Work, Writer, run_checkpointer},
 };
 
 /// The state database of a data directory.
@@ -109,6 +112,8 @@ pub struct StateDb {
     pending: SharedPendingWrites,
     clock: SharedClock,
     repeats: Arc<Repeats>,
+    /// Empty unless the broker waits for its bucket.
+    uncopied_commits: OnceLock<Arc<UncopiedCommits>>,
     /// `None` if the pages have no trailers yet.
     scrubber: Option<PageScrubber>,
     versions: Option<PageVersions>,
@@ -232,6 +237,7 @@ impl StateDb {
             pending,
             clock,
             repeats: Arc::default(),
+            uncopied_commits: OnceLock::new(),
             scrubber,
             versions,
             why_no_checksums,

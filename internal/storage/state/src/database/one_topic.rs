@@ -25,6 +25,7 @@ impl AdoptingDb {
                     topics::mark_deleting(db, topic.id)?;
                 }
             }
+            forget_outgoing_batches(db)?;
             forget_users_and_limits(db)?;
             Ok(db.execute_batch("DELETE FROM acls")?)
         })
@@ -34,6 +35,18 @@ impl AdoptingDb {
     pub fn forget_users_and_limits(&self) -> Result<(), StateError> {
         self.transact(&forget_users_and_limits)
     }
+}
+
+/// No deletion cancels an outgoing batch, so the original broker delivers it. Without its target, it would return to the waiting records.
+fn forget_outgoing_batches(db: &Connection) -> Result<(), RequestError> {
+    const OUTGOING: &str = "FROM lanes WHERE has_dead_letters = 0 AND source LIKE '>%'";
+    let has_routes = db.prepare("SELECT 1 FROM sqlite_schema WHERE name = 'lanes'")?.exists([])?;
+    if has_routes {
+        db.execute_batch(&format!(
+            "DELETE FROM forwards WHERE lane IN (SELECT number {OUTGOING}); DELETE {OUTGOING}"
+        ))?;
+    }
+    Ok(())
 }
 
 fn forget_users_and_limits(db: &Connection) -> Result<(), RequestError> {

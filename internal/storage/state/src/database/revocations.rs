@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_storage::{
-    ADMIN, ADMIN_NOTE, AclRow, NOTE_SETTING, PERMISSIONS_NOTE, REMOVALS_NOTE, SESSIONS_NOTE, SecurityChange,
+    ADMIN, ADMIN_NOTE, NOTE_SETTING, PERMISSIONS_NOTE, REMOVALS_NOTE, SESSIONS_NOTE, SecurityChange,
     SecurityRows, SettingsOwner, StoredSettings, UserRow, note_owner,
 };
 use rusqlite::Connection;
@@ -40,9 +40,10 @@ impl AdoptingDb {
             let is_before_admin = note(&notes, ADMIN_NOTE).is_none();
             let gets_password = |user: &str| known.contains(user) || (is_before_admin && user == ADMIN);
             let passwords = later.rows.users.iter().filter(|it| gets_password(&it.name)).cloned();
-            let changes = earlier.users.iter().map(removal).chain(passwords.map(SecurityChange::SetUser));
+            let changes =
+                earlier.users.iter().map(UserRow::removal).chain(passwords.map(SecurityChange::SetUser));
             security::change(db, &Vec::from_iter(changes))?;
-            security::change(db, &acl_changes(&earlier.acls, &later.rows.acls))?;
+            security::change(db, &SecurityChange::keeping_acl_revocations(&earlier.acls, &later.rows.acls))?;
             for name in [ADMIN_NOTE, PERMISSIONS_NOTE, REMOVALS_NOTE] {
                 if let Some(note) = later.settings.get(&note_owner(name)) {
                     settings::replace(db, &note_owner(name), note)?;
@@ -68,7 +69,7 @@ impl AdoptingDb {
         self.transact(&|db| {
             let users = security::load(db)?.users;
             let removals = users.iter().filter(|it| it.name == ADMIN || super_users.contains(&it.name));
-            security::change(db, &Vec::from_iter(removals.map(removal)))?;
+            security::change(db, &Vec::from_iter(removals.map(UserRow::removal)))?;
             settings::store_note(db, ADMIN_NOTE, "true")?;
             security::deny_all(db)
         })
@@ -102,35 +103,6 @@ fn end_sessions(db: &Connection, stored: Option<&str>, users: BTreeSet<String>) 
     settings::store_note(db, SESSIONS_NOTE, &list)
 }
 
-/// `later` is sorted.
-fn acl_changes(earlier: &[AclRow], later: &[AclRow]) -> Vec<SecurityChange> {
-    let (removed, kept): (Vec<_>, Vec<_>) =
-        earlier.iter().partition(|it| it.allows() && later.binary_search(it).is_err());
-    let denies = later.iter().filter(|it| !it.allows());
-    // With `allow.everyone.if.no.acl.found`, a resource that loses its last ACL would be open to everyone.
-    let mut unnamed = BTreeMap::from_iter(removed.iter().map(|it| (resource(it), *it)));
-    for acl in kept.into_iter().chain(denies.clone()) {
-        unnamed.remove(&resource(acl));
-    }
-    let placeholders = unnamed.values().map(|it| AclRow {
-        principal: "User:nobody".into(),
-        host: "*".into(),
-        operation: "ALL".into(),
-        permission: "DENY".into(),
-        ..(*it).clone()
-    });
-    let added = denies.cloned().chain(placeholders).map(SecurityChange::AddAcl);
-    removed.into_iter().cloned().map(SecurityChange::RemoveAcl).chain(added).collect()
-}
-
-fn resource(acl: &AclRow) -> [&str; 3] {
-    [&acl.resource_type, &acl.pattern_type, &acl.resource_name]
-}
-
 fn names(users: &[UserRow]) -> BTreeSet<&str> {
     users.iter().map(|it| &*it.name).collect()
-}
-
-fn removal(user: &UserRow) -> SecurityChange {
-    SecurityChange::RemoveUser { name: user.name.clone(), mechanism: user.mechanism.clone() }
 }

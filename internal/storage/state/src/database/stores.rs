@@ -141,8 +141,12 @@ impl OffsetStore for StateDb {
     fn commit_offsets(&self, group: &str, offsets: Vec<OffsetRow>) -> BoxFuture<Result<(), StateStoreError>> {
         let group = group.to_owned();
         let repeats = self.repeats.clone();
+        let uncopied = self.uncopied_commits.get().cloned();
         // A repeat also goes through the writer, because the commit that it repeats may not be durable yet.
-        Box::pin(self.request(move |db| offsets::commit(db, &repeats, &group, &offsets)))
+        Box::pin(self.request(move |db| {
+            uncopied.iter().try_for_each(|it| it.note_offsets(db, &repeats, &group, &offsets))?;
+            offsets::commit(db, &repeats, &group, &offsets)
+        }))
     }
 
     async fn read_offsets(
@@ -235,7 +239,11 @@ impl TransactionStore for StateDb {
     }
 
     fn change_transaction(&self, change: TransactionChange) -> BoxFuture<Result<(), StateStoreError>> {
-        Box::pin(self.request(move |db| transactions::change(db, &change)))
+        let uncopied = self.uncopied_commits.get().cloned();
+        Box::pin(self.request(move |db| {
+            uncopied.iter().try_for_each(|it| it.note_transaction(db, &change))?;
+            transactions::change(db, &change)
+        }))
     }
 
     async fn delete_transaction(&self, id: &str) -> Result<(), StateStoreError> {

@@ -66,7 +66,7 @@ pub use self::{
     error::BackupError,
     in_place::{restore_in_place, restore_locked},
     note::{RESTORE_NOTE, RestoreNote, show_time},
-    running::{is_copy_of_running, mark_running, unmark_running},
+    running::{is_copied_directory, mark_running, unmark_running},
 };
 use crate::{
     inspect::{

@@ -29,6 +29,8 @@ pub struct RestoreNote {
     pub newer: Option<String>,
     /// When the original has stopped, if the restore point had all its changes then.
     pub stopped: Option<TimestampMs>,
+    /// Whether the data has every change that the original has acknowledged, because that broker had `durability = "bucket"`.
+    pub is_complete: bool,
     /// When the first broker has started on the data. The data is newer than `point` from then on.
     pub started: Option<TimestampMs>,
 }
@@ -51,7 +53,9 @@ impl RestoreNote {
             earliest: last_running(disk, dir).map(|it| *it.start()),
             ..Self::default()
         };
-        Ok(Self::read(dir)?.filter(|note| note.started.is_none()).unwrap_or(estimate))
+        // A broker may have gone on from the original of this copy.
+        let unstarted = Self::read(dir)?.filter(|note| note.started.is_none());
+        Ok(unstarted.map_or(estimate, |note| Self { is_complete: false, ..note }))
     }
 
     /// Ignores the lines that it does not know.
@@ -64,6 +68,7 @@ impl RestoreNote {
             stopped: time("stopped"),
             started: time("started"),
             is_estimate: fields.contains_key("estimate"),
+            is_complete: fields.contains_key("complete"),
             newer: fields.remove("newer"),
         }
     }
@@ -72,6 +77,7 @@ impl RestoreNote {
         let fields = [
             ("point", self.point.map(|time| time.0.to_string())),
             ("estimate", self.is_estimate.then(|| "true".into())),
+            ("complete", self.is_complete.then(|| "true".into())),
             ("earliest", self.earliest.map(|time| time.0.to_string())),
             ("newer", self.newer.as_ref().map(|text| text.replace('\n', " "))),
             ("stopped", self.stopped.map(|time| time.0.to_string())),
@@ -114,6 +120,7 @@ mod tests {
         let note = RestoreNote {
             point,
             is_estimate: true,
+            is_complete: true,
             earliest: Some(TimestampMs(3)),
             newer,
             stopped: Some(TimestampMs(5)),

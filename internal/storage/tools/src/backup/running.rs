@@ -1,7 +1,8 @@
-//! The file that tells a copy of a running broker's directory from the directory after a crash.
+//! The file that tells a copy of a data directory from its original.
 //!
-//! The file exists only while a broker runs, and contains its own birth time. A copy of it is born later. Inodes would not do:
-//! some file systems number them anew at each mount, and others give the inode of a removed file to the next one.
+//! The file contains its own birth time, and a copy of it is born later. It stays after a clean stop, because the original may run
+//! again before somebody puts the copy back. Inodes would not do: some file systems number them anew at each mount, and others
+//! give the inode of a removed file to the next one.
 //!
 //! The file is never synced, and a missing or damaged one proves nothing.
 
@@ -29,8 +30,8 @@ pub fn unmark_running(dir: &Path) -> io::Result<()> {
     unless_missing(fs::remove_file(dir.join(RUNNING_FILE))).map(drop)
 }
 
-/// Whether the directory was copied while a broker was running on it, or after that broker's crash.
-pub fn is_copy_of_running(dir: &Path) -> bool {
+/// Whether the directory was copied since a broker last started on it.
+pub fn is_copied_directory(dir: &Path) -> bool {
     let compare = || {
         let file = File::open(dir.join(RUNNING_FILE)).ok()?;
         let mut text = String::new();

@@ -89,7 +89,7 @@ fn kind(path: &Path) -> io::Result<Option<Kind>> {
         _ if path.ends_with(ACCESS_FILE) => return Ok(Some(Kind::Other("mark of secured data, as text"))),
         _ if path.ends_with(BUCKET_FILE) => return Ok(Some(Kind::Other("claim on a bucket, as text"))),
         _ if path.ends_with(RUNNING_FILE) => {
-            return Ok(Some(Kind::Other("mark of a running broker, as text")));
+            return Ok(Some(Kind::Other("mark that shows a copy, as text")));
         }
         _ if path.ends_with(SCRUB_FILE) => return Ok(Some(Kind::Other("progress of the scrubber"))),
         _ if path.ends_with(TIMES_FILE) => return Ok(Some(Kind::Other("cache for searches by time"))),

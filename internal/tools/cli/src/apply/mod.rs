@@ -25,6 +25,7 @@ use self::{
     step::{Request, Stage, Step},
 };
 use crate::{
+    backup_checks::warn_of_revocations,
     context::Context,
     deletion_plan,
     failure::{Exit, Failure, Result},
@@ -122,7 +123,11 @@ pub async fn run(flags: Flags, context: &Context) -> Result {
             let question = format!("{growth}{risks}Make all changes?");
             deletion_plan::confirm(losses, &question, flags.consent, look).await?;
         }
-        execute(&steps, sources, admin, context).await?;
+        let executed = execute(&steps, sources, admin, context).await;
+        if steps.iter().any(|it| it.stage >= Stage::AddDenials) {
+            warn_of_revocations(admin).await;
+        }
+        executed?;
         for (topic, settings) in steps.iter().filter_map(Step::topic_settings) {
             if let Some(Some(groups)) = settings.get(WAIT_FOR_GROUPS) {
                 retention::warn_of_missing_groups(admin, topic, groups).await;

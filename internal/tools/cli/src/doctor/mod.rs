@@ -1,12 +1,16 @@
 //! `ottla doctor`: `facts` asks the cluster, `judge` finds the faults without any I/O, and `report` prints them.
 
 mod facts;
+mod identity;
 mod judge;
 mod report;
 
 use std::time::Duration;
 
-pub use self::report::{Check, Fault, Report, Status, command_of};
+pub use self::{
+    identity::Identity,
+    report::{Check, Fault, Report, Status, command_of},
+};
 use crate::{
     context::Context,
     failure::{Exit, Failure, Result},

@@ -102,7 +102,9 @@ pub async fn delete(queue: &str, consent: Consent, context: &Context) -> Result 
         plan => plan?,
     };
     let agreed = deleted(&plan);
-    if !consent.is_given() {
+    if consent.is_given() {
+        crate::backup_checks::warn_of_deletion(admin, &agreed).await;
+    } else {
         confirm_deletion(admin, &brokers, queue, &agreed, consent).await?;
     }
     let parts = ask_coordinator(admin, &brokers, queue, Some(&agreed)).await?;

@@ -7,13 +7,15 @@ use ottla_cli_shared::{
     operator,
 };
 use ottla_client::Admin;
-use ottla_operator::{OperatorCall, UndeleteCall};
+use ottla_operator::{OperatorCall, UndeleteCall, WaitingCursor, WaitingPage, WaitingPiece};
 use serde::de::DeserializeOwned;
 
 use crate::topic::Side;
 
 /// A call has at most 64 KiB, and the id of a group can take half of that.
 const ITEMS_PER_CALL: usize = 500;
+/// This leaves space for the escapes of JSON.
+const PIECE_BYTES: usize = 48 << 10;
 
 pub type TopicId = [u8; 16];
 
@@ -86,6 +88,44 @@ impl Calls {
             }
         }
         Ok(true)
+    }
+
+    /// Without this, an ordered topic and a view refuse copied batches.
+    pub async fn allow_copies(&self, topic: &Side) -> Result {
+        self.send(UndeleteCall::AllowCopies { topic: id_of(topic)? }).await
+    }
+
+    /// For each partition, the first offset that the schedule has not read.
+    pub async fn schedule_positions(&self, topic: &Side) -> Result<Vec<i64>> {
+        self.send(UndeleteCall::SchedulePositions { topic: id_of(topic)? }).await
+    }
+
+    pub async fn begin_schedule(&self, topic: &Side, positions: &[(i32, i64)]) -> Result {
+        for positions in positions.chunks(ITEMS_PER_CALL) {
+            let call = UndeleteCall::BeginSchedule { topic: id_of(topic)?, positions: positions.into() };
+            self.send::<()>(call).await?;
+        }
+        Ok(())
+    }
+
+    /// `None` at the end.
+    pub async fn waiting_page(
+        &self,
+        topic: &Side,
+        after: Option<WaitingCursor>,
+    ) -> Result<Option<WaitingPage>> {
+        self.send(UndeleteCall::WaitingPage { topic: id_of(topic)?, after }).await
+    }
+
+    /// `page` is the number of earlier pages. The broker ignores a page that it has stored before.
+    pub async fn restore_waiting(&self, topic: &Side, page: i64, text: &str) -> Result {
+        for (index, bytes) in text.as_bytes().chunks(PIECE_BYTES).enumerate() {
+            let at = index * PIECE_BYTES;
+            let is_last = at + bytes.len() == text.len();
+            let piece = WaitingPiece { page, at, text: String::from_utf8_lossy(bytes).into_owned(), is_last };
+            self.send::<()>(UndeleteCall::RestoreWaiting { topic: id_of(topic)?, piece }).await?;
+        }
+        Ok(())
     }
 
     /// `ends` is the sum of the end offsets at the restore point. Returns how many more the deleted topic had.

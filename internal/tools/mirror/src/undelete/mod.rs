@@ -7,6 +7,7 @@
 //! | `copy` | the records that keep their offsets |
 //! | `append`, `keys` | the other records; the repetition of new records, so that they win |
 //! | `offsets`, `queues` | consumer groups and queues |
+//! | `schedule` | the position and the waiting records of a schedule |
 //! | `new_topic`, `space` | the topic's settings; the broker's disk |
 //! | `mark`, `placement` | that a run is unfinished; where its records are |
 //! | `calls`, `batches` | the broker's calls for this command; a reader of batches |
@@ -24,6 +25,7 @@ mod new_topic;
 mod offsets;
 mod placement;
 mod queues;
+mod schedule;
 mod space;
 mod steps;
 
@@ -32,6 +34,7 @@ use std::{collections::BTreeMap, net::SocketAddr};
 use ottla_cli_shared::{
     context::{Context, Options},
     failure::{Exit, Failure, Result},
+    terminal,
 };
 use ottla_client::{Kafka, admin::NewTopic};
 
@@ -41,6 +44,7 @@ use self::{
     steps::Steps,
 };
 use crate::{
+    behaviour::Behaviour,
     connect,
     mirror::{Consent, Mirror, in_source},
     notes::Notes,
@@ -61,6 +65,25 @@ pub struct Original<'a> {
     /// The topic's own settings.
     pub settings: &'a BTreeMap<String, String>,
     pub partition_bytes: Vec<u64>,
+    /// The view of an ordered topic.
+    pub view: Option<Box<Self>>,
+}
+
+impl Original<'_> {
+    fn behaviour(&self) -> Behaviour {
+        Behaviour::of(|name| self.settings.get(name).map(String::as_str))
+    }
+
+    /// The mark of a topic that this run has created.
+    fn new_mark(&self) -> Mark {
+        Mark {
+            moment: self.moment,
+            original: self.name.into(),
+            partitions_before: 0,
+            groups: None,
+            paused: None,
+        }
+    }
 }
 
 /// The running broker, and the name that the topic gets there.
@@ -150,12 +173,12 @@ impl<'a> Destination<'a> {
         // A mirror fills its topic by itself.
         let is_mirrored =
             !admin.read_commits(OWN_GROUP, Some(&[(self.name.into(), 0)]), false).await?.is_empty();
-        let is_plain = new_topic::is_plain(&new_topic::settings(&admin, self.name).await?);
+        let is_plain = self.behaviour().await?.is_plain();
         Ok(if is_plain && !is_mirrored { NameUse::Recreated } else { NameUse::Taken })
     }
 
     /// Creates the topic if it is missing, and fills it. Dropping the future is safe at any point.
-    pub async fn restore(&self, original: &Original<'_>) -> Result<Outcome> {
+    pub async fn restore(&self, original: &Original<'_>, accept_loss: bool) -> Result<Outcome> {
         let context = self.context;
         let options =
             Options::one_of_two(Some(original.address.to_string()), None, None, None, context.format);
@@ -171,27 +194,81 @@ impl<'a> Destination<'a> {
             is_one_cluster: false,
             writes_to_source: false,
             selection: Selection::default(),
-            consent: Consent::default(),
+            consent: Consent { accept_loss, ..Consent::default() },
             notes: Notes::default(),
             timeout: context.timeout(),
         };
-        let Some(mark) = self.begin(original).await? else { return Ok(Outcome::Taken) };
+        let Some(mark) = self.begin(mirror, original).await? else { return Ok(Outcome::Taken) };
         let calls = self.calls.as_ref();
         let cluster_flags = &*context.cluster_flags;
-        Steps { mirror, calls, original, name: self.name, cluster_flags }.run(mark).await
+        let is_ordered = self.behaviour().await?.view.is_some();
+        let behaviour = &self.restorable(original, is_ordered);
+        // The view comes first, so the topic's mark stays until both are complete.
+        if let Some(view) = original.view.as_deref().filter(|_| behaviour.view.is_some()) {
+            let of_view =
+                Mark::read(&self.kafka.admin(), view.name).await?.unwrap_or_else(|| view.new_mark());
+            let behaviour = &view.behaviour();
+            let steps = Steps { mirror, calls, original: view, name: view.name, behaviour, cluster_flags };
+            match steps.run(of_view).await? {
+                Outcome::Complete { .. } => terminal::note(&format!("Restored the view {}.", view.name)),
+                other => return Ok(other),
+            }
+        }
+        Steps { mirror, calls, original, name: self.name, behaviour, cluster_flags }.run(mark).await
+    }
+
+    /// The behaviour of the topic that has the name now.
+    async fn behaviour(&self) -> Result<Behaviour> {
+        Ok(Behaviour::described(&new_topic::settings(&self.kafka.admin(), self.name).await?))
+    }
+
+    /// The part of the original's behaviour that can come back. Under another name, a schedule could deliver each record twice.
+    fn restorable(&self, original: &Original<'_>, can_be_ordered: bool) -> Behaviour {
+        if self.name != original.name || self.calls.is_none() {
+            return Behaviour::default();
+        }
+        let Behaviour { view, schedule_target, .. } = original.behaviour();
+        Behaviour { view: view.filter(|_| can_be_ordered), viewed: None, schedule_target }
+    }
+
+    /// Fails if a view or a schedule would be lost without consent. Nothing is lost while the original exists.
+    async fn check_loss(&self, mirror: &Mirror, original: &Original<'_>, can_be_ordered: bool) -> Result {
+        let old = original.behaviour();
+        let Some(loss) = old.loss(original.name, &self.restorable(original, can_be_ordered)) else {
+            return Ok(());
+        };
+        if mirror.consent.accept_loss || self.topic_id(original.name).await? == Some(original.id) {
+            return Ok(());
+        }
+        let remedy = match &old.viewed {
+            Some(ordered) => format!("Bring back {ordered}, and its view comes with it."),
+            None if self.calls.is_none() => "Only a single broker can take a view or a schedule.".into(),
+            None if self.name != original.name => "A view and a schedule come back only without --as.".into(),
+            None => "A view comes back only if no topic has its name, or that of its topic.".into(),
+        };
+        let hint = format!("{remedy} To get only the records, add --accept-loss.");
+        Err(Failure::new(Exit::NeedsAttention, loss).hint(hint))
     }
 
     /// The mark for this run, which may not be stored yet. `None` if the topic must not get the records.
-    async fn begin(&self, original: &Original<'_>) -> Result<Option<Mark>> {
+    async fn begin(&self, mirror: &Mirror, original: &Original<'_>) -> Result<Option<Mark>> {
         let admin = self.kafka.admin();
         let moment = original.moment;
-        let new =
-            Mark { moment, original: original.name.into(), partitions_before: 0, groups: None, paused: None };
+        let new = original.new_mark();
         // Clients and other runs may have been active while the backup was opened.
         let mut name_use = self.name_use(original.name).await?;
         if name_use == NameUse::Free {
-            if new_topic::create(&admin, self.name, original).await? {
+            let can_be_ordered = match &original.view {
+                Some(view) => self.topic_id(view.name).await?.is_none(),
+                None => false,
+            };
+            self.check_loss(mirror, original, can_be_ordered).await?;
+            let view_name = self.restorable(original, can_be_ordered).view;
+            if new_topic::create(&admin, self.name, original, view_name.as_deref()).await? {
                 new.write(&admin, self.name).await?;
+                if let Some(view) = original.view.as_deref().filter(|_| view_name.is_some()) {
+                    new_topic::adapt_view(mirror, view).await?;
+                }
                 return Ok(Some(new));
             }
             name_use = self.name_use(original.name).await?;
@@ -204,6 +281,7 @@ impl<'a> Destination<'a> {
                 if !calls.deletions(self.name).await?.is_some_and(|it| it.contains(&(original.id, false))) {
                     return Ok(None);
                 }
+                self.check_loss(mirror, original, false).await?;
                 if !new_topic::was_tiered(original) {
                     space::check(&admin, self.name, original).await?;
                 }

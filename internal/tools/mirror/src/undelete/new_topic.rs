@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ottla_cli_shared::{
     failure::Result,
-    lookup::{self, DEAD_LETTERS_ENABLE, ORDER_TOPIC, ORDER_VIEW, SCHEDULE_TARGET},
+    lookup::{self, DEAD_LETTERS_ENABLE, ORDER_VIEW},
     terminal,
 };
 use ottla_client::{
@@ -14,6 +14,7 @@ use ottla_client::{
 
 use super::{Original, space};
 use crate::{
+    behaviour::Behaviour,
     mirror::Mirror,
     settings,
     topic::{Side, Topic},
@@ -30,20 +31,19 @@ const HOLD: [(&str, &str); 2] =
 /// The topic gets these settings after its records. With protection, the copy could not start at the original's first offset. With
 /// dead letters enabled, the letters that wait in the broker would take the offsets of the copy.
 const SET_LAST: [&str; 2] = ["deletion.protection.enable", DEAD_LETTERS_ENABLE];
-/// An ordered topic and a view take no records with offsets, and a schedule would deliver all records again.
-const LEFT_OUT: [&str; 3] = [ORDER_VIEW, ORDER_TOPIC, SCHEDULE_TARGET];
 /// The operator has at least this long to look at the records.
 const GRACE: Duration = Duration::from_hours(24);
 /// A search in more partitions would download too much for one request on a thin link.
 const PARTITIONS_PER_SEARCH: usize = 8;
 
-/// Returns `false` if the topic exists.
-pub async fn create(admin: &Admin, name: &str, original: &Original<'_>) -> Result<bool> {
+/// Creates the topic, and its `view` with it. Returns `false` if the topic exists.
+pub async fn create(admin: &Admin, name: &str, original: &Original<'_>, view: Option<&str>) -> Result<bool> {
     let without = |left_out: &[&str]| {
-        let is_kept =
-            |name: &str| !SET_LAST.contains(&name) && !LEFT_OUT.contains(&name) && !left_out.contains(&name);
         let empty = NewTopic::new(name).partitions(original.partition_bytes.len() as i32);
-        original.settings.iter().filter(|it| is_kept(it.0)).fold(empty, |topic, it| topic.setting(it.0, it.1))
+        let empty = view.into_iter().fold(empty, |topic, view| topic.setting(ORDER_VIEW, view));
+        let kept =
+            original.settings.iter().filter(|it| is_set_first(it.0) && !left_out.contains(&it.0.as_str()));
+        kept.fold(empty, |topic, it| topic.setting(it.0, it.1))
     };
     let mut topic = without(&[]);
     let mut is_tiered = was_tiered(original);
@@ -65,6 +65,15 @@ pub async fn create(admin: &Admin, name: &str, original: &Original<'_>) -> Resul
     Ok(true)
 }
 
+/// A new view has the settings that follow from its topic. This adds those that the deleted one had.
+pub async fn adapt_view(mirror: &Mirror, view: &Original<'_>) -> Result {
+    let present = settings(&mirror.target.admin(), view.name).await?;
+    let mut changes =
+        Vec::from_iter(view.settings.iter().map(|(setting, value)| (&**setting, Some(&**value))));
+    changes.retain(|(setting, value)| is_set_first(setting) && own(&present, setting) != *value);
+    Ok(settings::apply(mirror, &ConfigResource::topic(view.name), changes).await?)
+}
+
 /// All settings of a topic, including those that it inherits.
 pub async fn settings(admin: &Admin, name: &str) -> Result<ConfigDescription> {
     Ok(admin.describe_configs([ConfigResource::topic(name)]).await?.remove(0).1?)
@@ -76,11 +85,6 @@ pub fn is_tiered(settings: &ConfigDescription) -> bool {
 
 pub fn was_tiered(original: &Original<'_>) -> bool {
     original.settings.get(TIERING).is_some_and(|it| it == "true")
-}
-
-/// Whether the topic can take restored records.
-pub fn is_plain(present: &ConfigDescription) -> bool {
-    LEFT_OUT.iter().all(|it| !settings::is_set(present, it))
 }
 
 /// Makes compaction wait, and lifts each limit that could delete records within [`GRACE`]. Only then does a topic that a client has
@@ -118,11 +122,7 @@ pub async fn prepare(mirror: &Mirror, topic: &Topic, original: &Original<'_>, is
     if !is_recreated {
         return Ok(());
     }
-    let is_due = |setting: &str| {
-        !SET_LAST.contains(&setting)
-            && !LEFT_OUT.contains(&setting)
-            && changes.iter().all(|it| it.0 != setting)
-    };
+    let is_due = |setting: &str| is_set_first(setting) && changes.iter().all(|it| it.0 != setting);
     let mut olds =
         Vec::from_iter(original.settings.iter().map(|(setting, value)| (&**setting, Some(&**value))));
     // Compaction would remove old records that the deleted topic kept.
@@ -161,21 +161,12 @@ pub async fn finish(mirror: &Mirror, name: &str, original: &Original<'_>, cluste
         ));
         suggest(setting);
     }
-    if own(SCHEDULE_TARGET).is_some() {
-        terminal::note(
-            "The topic has no schedule now. This delivers all its records, also those that were delivered before:",
-        );
-        suggest(SCHEDULE_TARGET);
-    }
-    if let Some(view) = own(ORDER_VIEW) {
-        terminal::note(&format!(
-            "The topic is not ordered any more. Its view {view} can be brought back too, as a plain topic."
-        ));
-    }
-    if own(ORDER_TOPIC).is_some() {
-        terminal::note("The view is a plain topic now.");
-    }
     Ok(())
+}
+
+/// Whether the topic gets this setting before its records.
+fn is_set_first(setting: &str) -> bool {
+    !SET_LAST.contains(&setting) && !Behaviour::SETTINGS.contains(&setting)
 }
 
 /// The value of a setting, unless the topic inherits it.

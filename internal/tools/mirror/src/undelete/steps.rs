@@ -18,9 +18,10 @@ use super::{
     offsets::{self, Positions, Restored},
     placement::{Placement, length},
     queues::Queue,
-    space,
+    schedule, space,
 };
 use crate::{
+    behaviour::Behaviour,
     groups::Offsets,
     mirror::Mirror,
     partition::Progresses,
@@ -36,6 +37,8 @@ pub struct Steps<'a> {
     pub calls: Option<&'a Calls>,
     pub original: &'a Original<'a>,
     pub name: &'a str,
+    /// The part of the original's behaviour that comes back.
+    pub behaviour: &'a Behaviour,
     pub cluster_flags: &'a str,
 }
 
@@ -145,6 +148,9 @@ impl Steps<'_> {
         if !is_first_run && !is_tiered {
             space::check(&admin, name, original).await?;
         }
+        if let Some(calls) = calls.filter(|_| self.behaviour.has_partner()) {
+            calls.allow_copies(&topic.target).await?;
+        }
         for queue in &readers.queues {
             queue.prepare(mirror, calls, &topic, mark).await?;
         }
@@ -188,8 +194,8 @@ impl Steps<'_> {
             );
         }
         // This removes the gap before the first record. A consumer that stands in the gap would then reset its offset, and might skip
-        // records. If it fails, as in a compacted topic, readers skip the gap.
-        if !mark.is_recreated() && !outcomes.contains(&Restored::Refused) {
+        // records. If it fails, as in a compacted topic, readers skip the gap. In an ordered topic, it could empty the view.
+        if !mark.is_recreated() && self.behaviour.view.is_none() && !outcomes.contains(&Restored::Refused) {
             let gaps = progresses.iter().filter(|(_, it)| (1..=it.position()).contains(&it.source.start));
             let gaps =
                 Vec::from_iter(gaps.map(|(it, at)| (name, it.1, RecordsToDelete::Before(at.source.start))));
@@ -199,6 +205,9 @@ impl Steps<'_> {
         }
         if copy::is_replaced(mirror, &topic).await? {
             return Ok(Err(copy::deleted(name)));
+        }
+        if let (Some(calls), Some(target)) = (calls, self.behaviour.schedule_target.as_deref()) {
+            schedule::restore(mirror, calls, (&*topic, target), &progresses, &placements).await?;
         }
         Ok(Ok(outcomes.iter().filter(|it| **it == Restored::Exactly).count()))
     }
@@ -211,7 +220,8 @@ impl Steps<'_> {
         let present = new_topic::settings(&admin, self.name).await?;
         let policy =
             present.get("cleanup.policy").and_then(|it| Some((it.name.clone(), (it.value.clone()?, true))));
-        let settings = Rc::new(Settings { copied: policy.into_iter().collect(), has_schedule: false });
+        let settings =
+            Rc::new(Settings { copied: policy.into_iter().collect(), behaviour: Behaviour::default() });
         Ok(Topic { source, target, settings })
     }
 

@@ -13,7 +13,7 @@ use super::{
     Check, QueueAdminError, check_no_job_is_held, check_protection, is_job_held, sources, unavailable,
 };
 use crate::{
-    Broker, Requester, Topic, begin_deleting_topics,
+    Broker, DeleteError, NoRestorePoint, Requester, Topic, begin_deleting_topics,
     groups::{self, GroupDescription, GroupError, Groups},
     lag::{self, Measured},
     metadata::internal_topics::RESEND_GROUP_PREFIX,
@@ -77,9 +77,15 @@ pub async fn delete(
     audit: &dyn Fn(&str, &str),
 ) -> Result<Vec<QueueTopic>, QueueAdminError> {
     let mut parts = deletion_plan(broker, groups, queue, check).await?;
-    let topics = Vec::from_iter(parts.iter().filter_map(|it| broker.topics().named(&it.topic).cloned()));
-    let requester = requester.through("the deletion of a queue");
-    let requester = restore_points::make_for(broker.env(), &requester, &topics).await;
+    let stays =
+        |part: &QueueTopic| part.kept_because.is_some() || agreed.iter().all(|name| **name != *part.topic);
+    let refused = |error: NoRestorePoint| QueueAdminError::Refused(error.to_string());
+    // A refusal must come before the first change. Each topic then gets its own restore point and time, once it is closed.
+    let going = parts.iter().filter(|it| !stays(it));
+    let going = Vec::from_iter(going.filter_map(|it| broker.topics().named(&it.topic).cloned()));
+    let attempt = restore_points::make_for(broker.env(), &going).await;
+    let of_topics = requester.through("the deletion of a queue");
+    let requester = of_topics.after(broker.env(), attempt).map_err(refused)?;
     let letters = letter_topics(broker, queue);
     let has_letters = |part: &QueueTopic| letters.iter().any(|it| it.name == part.topic);
     let delete_topic = async |part: &mut QueueTopic| {
@@ -89,8 +95,11 @@ pub async fn delete(
         if part.kept_because.is_none()
             && let Some(id) = broker.topics().named(&part.topic).map(|it| it.id)
         {
-            let begun = begin_deleting_topics(broker.controller(), requester.clone(), vec![id]).await;
-            begun.outcomes().await.remove(0).map_err(unavailable)?;
+            let begun = begin_deleting_topics(broker.controller(), of_topics.clone(), vec![id]).await;
+            begun.outcomes().await.remove(0).map_err(|error| match error {
+                DeleteError::NoRestorePoint(error) => refused(error),
+                error => unavailable(error),
+            })?;
             audit("deleted a topic", &part.topic);
         }
         Ok::<(), QueueAdminError>(())
@@ -100,8 +109,6 @@ pub async fn delete(
     }
     forget_deleted_topics(broker, queue).await?;
     // A letter that still waited would create its topic again.
-    let stays =
-        |part: &QueueTopic| part.kept_because.is_some() || agreed.iter().all(|name| **name != *part.topic);
     let keeps_letters = parts.iter().any(|it| has_letters(it) && stays(it));
     settle(broker, queue, keeps_letters).await?;
     // The first letter may have created its topic since the plan.

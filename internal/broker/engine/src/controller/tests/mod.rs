@@ -1,4 +1,5 @@
 mod alter_topics;
+mod closed_topics;
 mod create_all;
 mod memory;
 mod route_owners;

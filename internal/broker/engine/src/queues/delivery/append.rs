@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, fmt::Display, sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
 use ottla_records::TimestampMs;
-use ottla_storage::{Destination, Route, RouteSummary, StateStoreError, conditions::Named};
+use ottla_storage::{Destination, Route, RouteSummary, StateStoreError, conditions::Named, deletion_notes};
 use tokio::time::{sleep, timeout};
 
 use super::{
@@ -265,6 +265,8 @@ impl Delivery {
             }),
         };
         match target {
+            // The restore point of the deletion has these records as waiting, so an undelete would deliver them again.
+            Ok(_) if self.is_source_closed(route) => Ok(NextStep::Wait(periodic::DELIVERY_POLL)),
             Ok((topic, partition)) if self.env.ownership.leads(&topic.partitions[partition as usize]) => {
                 let is_due = summary.first_due <= self.due_until(summary);
                 Ok(if is_due { NextStep::Append(topic, partition) } else { NextStep::NotDue })
@@ -298,6 +300,13 @@ impl Delivery {
             }
             _ => Ok(NextStep::Wait(periodic::DELIVERY)),
         }
+    }
+
+    /// Whether a deletion has closed the topic from which these scheduled records come.
+    fn is_source_closed(&self, route: &Route) -> bool {
+        let topics = self.catalog.topics();
+        let source = topics.named(&route.source).filter(|_| !route.has_dead_letters());
+        source.and_then(|it| it.partition(0)).is_some_and(|log| deletion_notes(&**log).is_closed())
     }
 
     /// The step for a batch that an earlier round has left behind. If its topic is deleted, its records return to their route.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use ottla_records::{LogId, TimestampMs};
+use ottla_records::{LogId, TimestampMs, TopicId};
 use ottla_storage::RouteRow;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
@@ -37,7 +37,11 @@ pub struct Delivery {
     oversized: Mutex<BTreeMap<Arc<str>, Oversized>>,
     /// The open dead letters so far, by the queue and the log.
     pub(super) tallies: Mutex<BTreeMap<(Arc<str>, LogId), Tally>>,
+    pub(super) incoming_page: Mutex<IncomingPage>,
 }
+
+/// The topic and the number of the page of waiting records that an undelete is sending, and its text so far.
+type IncomingPage = (Option<(TopicId, i64)>, Vec<u8>);
 
 /// A count of open dead letters in one partition.
 #[derive(Clone, Copy)]
@@ -83,6 +87,7 @@ impl Delivery {
             denied_copies: Mutex::default(),
             oversized: Mutex::default(),
             tallies: Mutex::default(),
+            incoming_page: Mutex::default(),
         }
     }
 

@@ -16,6 +16,7 @@
 //! | `partitioner` | chooses their partitions in the target |
 //! | `scheduled` | lists and cancels them |
 //! | `scan`, `uncopied` | find the scheduled records to list or cancel: in the database, and in their source topic |
+//! | `undelete` | reads a schedule from a backup, and stores it again |
 //! | `append` | serves the routes whose records are due, in rounds |
 //! | `agenda` | remembers when each route is due, and spaces the rounds |
 //! | `outgoing`, `producers` | appends each batch exactly once; the idempotent producers for that |
@@ -49,6 +50,7 @@ mod scan;
 mod scheduled;
 mod schedules;
 mod uncopied;
+mod undelete;
 
 use ottla_budget::as_own_holder;
 

@@ -135,7 +135,7 @@ impl Delivery {
         topics.named(source).map_or(Ok(()), |topic| topics.check_deletion_protection(topic))
     }
 
-    async fn routes_from(&self, source: &str) -> Result<Vec<RouteSummary>, StateStoreError> {
+    pub(super) async fn routes_from(&self, source: &str) -> Result<Vec<RouteSummary>, StateStoreError> {
         let mut routes = self.env.storage.groups().routes().await?;
         routes.retain(|RouteSummary { route, .. }| {
             route.topic().is_some()

@@ -9,7 +9,7 @@ use std::{
 };
 
 use ottla_health::catalogue::SKIPPED_RECORDS;
-use ottla_records::{Offset, Record};
+use ottla_records::{BatchHeader, Offset, Record, copied::UNDELETE_PRODUCERS_FROM};
 use ottla_storage::{
     Destination, Log, PendingRecord, QueueChange, ReadError, Route, ShareKey, ShareRow, StateStoreError,
     conditions::Case,
@@ -199,7 +199,11 @@ impl Delivery {
         let name = source.log().name();
         let partition = source.partition;
         let now = env.clock.wall();
-        let copy = move |record: &Record<'_>| {
+        let copy = move |record: &Record<'_>, batch: &BatchHeader| {
+            // An undelete has appended this record. The deleted topic's schedule has read it, or it repeats a new record.
+            if batch.producer_id.0 >= UNDELETE_PRODUCERS_FROM {
+                return None;
+            }
             let due = due_time(record, now).inspect_err(|error| {
                 let why = format!("offset {} of {name} is due at once: {error}", record.offset);
                 // No condition: the record is delivered, and newer ones with this mistake are refused.
@@ -210,7 +214,7 @@ impl Delivery {
             Some((record.offset, pending))
         };
         let request = copies::step(start.0..end.0, Isolation::Committed);
-        let page = self.reader.read(source.log(), request, copy).await?;
+        let page = self.reader.read_with_headers(source.log(), request, copy).await?;
         let Some(unreadable) = page.unreadable.filter(|_| page.next == start) else {
             let (offsets, records): (Vec<_>, Vec<_>) = page.items.into_iter().unzip();
             let (name, target) = (&source.topic.name, &source.target);

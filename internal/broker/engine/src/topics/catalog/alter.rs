@@ -2,17 +2,14 @@
 
 use std::sync::Arc;
 
-use ottla_storage::StateStoreError;
+use ottla_storage::{StateStoreError, mirroring::MirrorState};
 
 use super::{AddPartitionsError, AlterError, Catalog};
 use crate::{
     PARTITIONS_MAX, Requester, Topic,
     metadata::{ownership::PROTECTS_LETTERS, topics::partition_bytes},
     settings::{LETTER_GROUP, LETTER_SOURCES, SettingChanges, SettingError, TopicSettings},
-    topics::{
-        deletion_log::{delete_records, log_shortened, shortened_settings},
-        restore_points,
-    },
+    topics::deletion_log::{delete_records, log_shortened, shortened_settings},
 };
 
 impl Catalog {
@@ -52,8 +49,6 @@ impl Catalog {
         }
         let broker = self.env.settings();
         let shortened = shortened_settings((&topic.given, &broker), (&given, &broker));
-        let affected = if shortened.is_empty() { Vec::new() } else { vec![topic.clone()] };
-        let requester = &restore_points::make_for(&self.env, requester, &affected).await;
         // This comes first, because the storage downloads the records of a topic that is not tiered.
         if deletes_records {
             self.delete_remote_records(topic, requester).await?;
@@ -108,6 +103,15 @@ impl Catalog {
             }
         }
         Ok(())
+    }
+
+    /// Returns `false` like [`replace_settings`](Self::replace_settings).
+    pub(crate) async fn set_mirror_state(
+        &self,
+        topic: &Topic,
+        state: MirrorState,
+    ) -> Result<bool, StateStoreError> {
+        self.replace_settings(topic, topic.given.clone().with_mirror_state(state)).await
     }
 
     /// Stores and applies new settings. Returns `false` if another broker has changed or deleted the topic in the meantime.

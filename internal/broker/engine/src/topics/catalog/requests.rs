@@ -5,7 +5,7 @@ use std::sync::Arc;
 use ottla_storage::{ORDER_VIEW, StateStoreError};
 use thiserror::Error;
 
-use crate::{DeletionProtected, InvalidName, Topic, settings::SettingError};
+use crate::{DeletionProtected, InvalidName, NoRestorePoint, Topic, settings::SettingError};
 
 #[derive(Clone, Debug, Default)]
 pub struct TopicRequest {
@@ -70,6 +70,8 @@ pub enum DeleteError {
     View(String),
     #[error("deleting topics is disabled (delete.topic.enable)")]
     SwitchedOff,
+    #[error(transparent)]
+    NoRestorePoint(#[from] NoRestorePoint),
     #[error(transparent)]
     Protected(#[from] DeletionProtected),
     #[error(transparent)]

@@ -77,8 +77,9 @@ function AddPermission({ user }) {
       setDoubted(values.user);
       return STAY_OPEN;
     }
-    await call("POST", "permissions", { permissions });
-    return refresh();
+    const answer = await call("POST", "permissions", { permissions });
+    refresh();
+    return answer;
   }
   const boxes = offered.map(
     (it) => html`

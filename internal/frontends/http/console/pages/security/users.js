@@ -81,9 +81,11 @@ function PasswordForm({ name, isOwn }) {
   async function save() {
     const { password, again } = values;
     if (password !== again) throw new Error("The two passwords differ.");
-    if (name) await call("PATCH", path`users/${name}`, { password, rotate });
-    else await call("POST", "users", { name: userName(values.name), password });
+    const answer = name
+      ? await call("PATCH", path`users/${name}`, { password, rotate })
+      : await call("POST", "users", { name: userName(values.name), password });
     refresh();
+    return answer;
   }
   const secret = { type: "password", required: true, autocomplete: "new-password" };
   const rotation = html`

@@ -15,7 +15,7 @@ use ottla_records::{
     Batches, RecordBatch,
     copied::{BATCHES_MAX, OFFSETS_MAX},
 };
-use ottla_storage::Ticket;
+use ottla_storage::{Ticket, mirroring::MirrorState};
 
 use super::{Offered, Outcome, Producing, Refusal, Started, answer, find, reach, refusal, report};
 use crate::{
@@ -42,20 +42,34 @@ pub(super) fn handle(context: &Context, call: Call, request: &ProduceRequest) ->
             append(context, topic, partition.index, &batches).map_err(|error| refusal(&error))
         };
         let tickets: Vec<_> = data.partition_data.iter().map(|it| (Offered::of(it), start(it))).collect();
+        let new_target = topic
+            .ok()
+            .filter(|it| it.given.mirror_state() == MirrorState::None && !it.has_partner())
+            .map(|it| it.id);
         pending.push((
             Started { name: data.name.detached(), topic_id: data.topic_id, outcomes: Vec::new() },
             tickets,
+            new_target,
         ));
     }
     let context = context.clone();
     let acks = request.acks;
     Ok(Reply::Detached(Box::pin(async move {
         let mut started = Vec::new();
-        for (mut topic, partitions) in pending {
+        let mut new_targets = Vec::new();
+        for (mut topic, partitions, new_target) in pending {
+            let mut has_copies = false;
             for (offered, tickets) in partitions {
-                topic.outcomes.push((offered, join(tickets).await));
+                let (outcome, is_appended) = join(tickets).await;
+                has_copies |= is_appended;
+                topic.outcomes.push((offered, outcome));
             }
+            new_targets.extend(new_target.filter(|_| has_copies));
             started.push(topic);
+        }
+        if !new_targets.is_empty() {
+            let controller = context.broker().controller().clone();
+            controller.note_mirror_targets(new_targets).await;
         }
         report::refusals(&context, acks, &started);
         answer(call, started).await
@@ -98,11 +112,17 @@ fn split(batches: Batches, batches_left: &mut usize) -> Result<Vec<RecordBatch>,
     Ok(all)
 }
 
-/// Waits for all batches. The outcome is the first error, or else that of the first batch.
-async fn join(tickets: Result<Vec<Ticket>, Refusal>) -> Outcome {
+/// Waits for all batches. Returns the first error, or else the outcome of the first batch, and whether any batch was appended.
+async fn join(tickets: Result<Vec<Ticket>, Refusal>) -> (Outcome, bool) {
+    let tickets = match tickets {
+        Ok(tickets) => tickets,
+        Err(refusal) => return (Err(refusal), false),
+    };
     let mut results = Vec::new();
-    for ticket in tickets? {
+    for ticket in tickets {
         results.push(ticket.await);
     }
-    Ok(results.into_iter().min_by_key(Result::is_ok).map_or_else(Ticket::nothing_appended, Ticket::done))
+    let is_appended = results.iter().any(Result::is_ok);
+    let first = results.into_iter().min_by_key(Result::is_ok);
+    (Ok(first.map_or_else(Ticket::nothing_appended, Ticket::done)), is_appended)
 }

@@ -10,7 +10,7 @@ use crate::{
 
 impl Writer {
     /// Appends a batch if this broker serves its log, and relays it otherwise.
-    pub(crate) fn append_anywhere(&self, appender: usize, log: &Opened, batch: &Produced) -> Ticket {
+    pub(crate) fn append_anywhere(&self, appender: Option<usize>, log: &Opened, batch: &Produced) -> Ticket {
         let order_view = batch.order_view.as_ref().map(|view| view.id());
         let is_own = {
             let state = self.state.read();
@@ -23,7 +23,7 @@ impl Writer {
                 must_upload: batch.bytes.len() > SMALL_BYTES_MAX,
                 ..Terms::default()
             };
-            return self.append(Some(appender), log, batch, terms);
+            return self.append(appender, log, batch, terms);
         }
         if !self.status.is_serving() {
             return self.refuse_relay(log.id, batch, AppendError::NotLeader);

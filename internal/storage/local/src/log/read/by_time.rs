@@ -51,6 +51,7 @@ impl Readers {
             let (found, boundary) = match wanted {
                 TimeQuery::AtOrAfter(time) => {
                     let found = self.find_at_or_after(log, time)?;
+                    let found = found.filter(|it| it.offset < log.bounds().high_watermark);
                     (found, found.map_or(end, |found| found.offset))
                 }
                 TimeQuery::Greatest => match self.greatest(log)? {

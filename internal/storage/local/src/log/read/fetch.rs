@@ -230,6 +230,8 @@ impl Readers {
             if request.offset < bounds.log_start || request.offset > bounds.high_watermark {
                 return Err(ReadError::OutOfRange { offset: request.offset, bounds });
             }
+            // The log may have later batches that readers must not see yet.
+            request.end = request.end.min(bounds.high_watermark);
             request.offset = view.skip_removed(request.offset, request.end);
             let location = if request.offset < request.end {
                 view.location(request.offset)

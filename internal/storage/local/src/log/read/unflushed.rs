@@ -36,7 +36,7 @@ impl LocalLog {
         readers: &Readers,
         mut offset: Offset,
     ) -> impl Iterator<Item = Attempt<SealedBatch>> {
-        let end = self.bounds().high_watermark;
+        let end = self.stored_end();
         let mut sealed = None;
         iter::from_fn(move || {
             let batch = (offset < end).then(|| self.unflushed_at(readers, offset, &mut sealed))?;

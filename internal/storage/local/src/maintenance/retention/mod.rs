@@ -321,6 +321,8 @@ impl Retention {
     }
 
     fn move_log_start(&self, log: Arc<LocalLog>, offset: Offset, cause: &'static str) -> LogStartMove {
+        // Readers must not learn of offsets that the bucket lacks.
+        let offset = offset.min(log.bounds().high_watermark);
         // An active segment may have grown since the limit chose it.
         let offset = if cause == SETTING { offset.min(backlog::hold(&log)) } else { offset };
         if cause == SETTING {

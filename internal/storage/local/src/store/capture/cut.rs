@@ -19,7 +19,7 @@ use super::{
     pages::{LastPages, failed},
 };
 use crate::{
-    log::{CopyRead, LocalLog},
+    log::{CopyRead, LocalLog, LogEnd},
     work_queues::LogChange,
 };
 
@@ -28,6 +28,8 @@ use crate::{
 pub enum Since<'a> {
     /// The last confirmed moment.
     LastCut,
+    /// The last [step](Capture::confirm_step) after that moment, or else the moment itself.
+    LastStep,
     /// A whole database, and the end of each log in a checkpoint. Both must be complete before the cut begins.
     Base { state: StateVersion, ends: &'a dyn Fn(LogId) -> Offset },
 }
@@ -44,6 +46,10 @@ pub struct Moment {
     pub(super) number: u64,
     pub(super) commit: u64,
     pub(super) appended_bytes: u64,
+    /// How often the logs had changed.
+    pub(super) log_changes: u64,
+    /// The ends that readers may see once the bucket has this moment.
+    pub(super) hidden: Vec<(Arc<LocalLog>, LogEnd)>,
     pub(super) access: Option<Vec<u8>>,
     /// The start and the end of each log of the cut.
     pub(super) logs: HashMap<LogId, Range<Offset>>,
@@ -80,8 +86,12 @@ impl Capture {
         (kept, wanted): (&[Arc<KeptMoment>], usize),
         each: Sink<'_, E>,
     ) -> Result<Moment, E> {
+        let step = self.last_step.lock().clone().filter(|_| matches!(since, Since::LastStep));
         let (mut commit, mut earlier) = match since {
-            Since::LastCut => (self.confirmed.lock().as_ref().ok_or(CaptureError::Gap)?.commit, Vec::new()),
+            Since::LastCut | Since::LastStep => {
+                let confirmed = self.confirmed.lock().as_ref().ok_or(CaptureError::Gap)?.commit;
+                (step.as_ref().map_or(confirmed, |it| it.commit), Vec::new())
+            }
             Since::Base { state, .. } => {
                 // This waits for a commit that began before the tracking.
                 self.sync_wal()?;
@@ -111,9 +121,11 @@ impl Capture {
             self.sync_wal()?;
             let mut logs = BTreeMap::new();
             logs.extend(earlier.drain(..).chain(changed).map(|it| (it.log.id(), it)));
-            for (id, LogChange { log, copied, present }) in logs {
+            for (id, LogChange { log, copied, present, .. }) in logs {
                 let sent = sent.entry(id).or_insert(match since {
-                    Since::LastCut => copied,
+                    Since::LastCut | Since::LastStep => {
+                        step.as_ref().and_then(|it| it.logs.get(&id).cloned()).unwrap_or(copied)
+                    }
                     Since::Base { ends, .. } => Offset::ZERO..ends(id),
                 });
                 is_complete &= send_log(&log, sent, &present, each)?;
@@ -158,6 +170,10 @@ impl Capture {
             let at = clock.monotonic();
             let mut changes = changes.lock();
             changes.moments += 1;
+            changes.upload_room.iter().for_each(|room| room.empty());
+            let changed = changes.list();
+            let hidden =
+                changed.iter().filter(|_| changes.hides_batches()).map(|it| (it.log.clone(), it.end));
             let moment = Moment {
                 time: clock.wall(),
                 at,
@@ -165,10 +181,12 @@ impl Capture {
                 number: changes.moments,
                 commit,
                 appended_bytes: changes.appended_bytes,
+                log_changes: changes.count,
+                hidden: hidden.collect(),
                 access: None,
                 logs: HashMap::new(),
             };
-            Ok((moment, changes.list(), last_pages))
+            Ok((moment, changed, last_pages))
         });
         taken.map_err(failed)
     }

@@ -6,6 +6,7 @@
 //! | `backlog` | keeps earlier moments while the copy is behind |
 //! | [`files`] | the segments and sealed files of a base |
 //! | `pages` | the changed pages of the state database |
+//! | `steps` | the moments between two cuts, and what readers see, with `durability = "bucket"` |
 //!
 //! The WAL thread lists the changed logs in `uncopied`.
 
@@ -13,6 +14,7 @@ mod backlog;
 mod cut;
 pub mod files;
 mod pages;
+mod steps;
 
 use std::{mem, ops::Range, path::Path, sync::Arc, time::Duration};
 
@@ -38,6 +40,7 @@ pub struct Capture {
     dir: Arc<Path>,
     changes: Arc<Mutex<LogChanges>>,
     confirmed: Arc<Mutex<Option<Moment>>>,
+    last_step: Arc<Mutex<Option<Arc<Moment>>>>,
     backlog: Arc<Mutex<Backlog>>,
 }
 
@@ -80,7 +83,15 @@ impl Capture {
         let files = &logs.readers.files;
         let changes = logs.queues.uncopied.track(logs.time().clone(), files.clone());
         let dir = files.root().parent().unwrap_or(files.root()).into();
-        Self { logs, state, dir, changes, confirmed: Arc::default(), backlog: Arc::default() }
+        Self {
+            logs,
+            state,
+            dir,
+            changes,
+            confirmed: Arc::default(),
+            last_step: Arc::default(),
+            backlog: Arc::default(),
+        }
     }
 
     /// Whether a cut is needed. Call this regularly, even during an outage, because it also frees the batches whose hold has ended.
@@ -129,6 +140,8 @@ impl Capture {
 
     /// Records that the cut of this moment is stored, so that the next one continues there.
     pub fn confirm(&self, mut moment: Moment) {
+        self.reveal(&mut moment);
+        *self.last_step.lock() = None;
         for (log, copied) in mem::take(&mut moment.logs) {
             self.changes.lock().confirm(log, copied, moment.at);
         }

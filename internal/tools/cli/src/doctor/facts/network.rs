@@ -10,12 +10,12 @@ use futures_util::{StreamExt, TryStreamExt, future::try_join_all, stream};
 use ottla_client::{
     Admin, Error,
     admin::{BrokerDescription, ClusterDescription},
-    link::look_up,
+    link::{Links, look_up},
 };
 use tokio::{net::TcpStream, time::timeout};
 
 use super::{TIMEOUT, milliseconds};
-use crate::{context::Context, failure::Result, lookup};
+use crate::{context::Context, doctor::Identity, failure::Result, lookup};
 
 /// How many addresses are tried at once. Each has a client with a thread.
 pub const VISITS_MAX: usize = 32;
@@ -26,6 +26,8 @@ pub struct Network {
     pub seeds: Vec<String>,
     /// The outcome of each bootstrap address, and of each address in [`Network::cluster`].
     pub visits: BTreeMap<String, Visit>,
+    /// For each broker's id, the broker at each IP address of its advertised address at which the cluster has answered.
+    pub identities: BTreeMap<i32, Vec<(SocketAddr, Identity)>>,
     /// The user's `security.protocol`, in capitals.
     pub protocol: String,
 }
@@ -50,13 +52,20 @@ impl Network {
         let protocol = context.property("security.protocol").unwrap_or("PLAINTEXT").trim().to_uppercase();
         let mut visitor =
             Visitor { context, time_limit, has_tls: protocol.ends_with("SSL"), single_broker: None };
-        let mut network = Self { visits: visitor.all(&seeds).await?, seeds, protocol };
+        let mut network =
+            Self { visits: visitor.all(&seeds).await?, seeds, identities: BTreeMap::new(), protocol };
         visitor.single_broker = network.single_broker();
         let advertised = network.cluster().into_iter().flat_map(|it| &it.brokers).map(|it| &it.address);
         let new: BTreeSet<_> = advertised.filter(|it| !network.visits.contains_key(*it)).collect();
         let visits = visitor.all(new).await?;
         network.visits.extend(visits);
+        network.identities = visitor.identities(&network).await?;
         Ok(network)
+    }
+
+    /// Whether a connection to the address that a broker advertises has reached another broker of its cluster.
+    pub fn is_misrouted(&self, id: i32) -> bool {
+        self.identities.get(&id).into_iter().flatten().any(|(_, it)| *it == Identity::Other)
     }
 
     /// The answers from the IP addresses of a name.
@@ -84,12 +93,13 @@ impl Network {
     /// The cluster and the brokers that answer. `None` if none does, or if a request could reach another cluster.
     pub fn usable(&self) -> Option<(&ClusterDescription, Vec<&BrokerDescription>)> {
         let cluster = self.cluster()?;
-        let reached: Vec<_> =
+        let mut reached: Vec<_> =
             cluster.brokers.iter().filter(|it| !self.answers(&it.address).is_empty()).collect();
         let is_one = reached
             .iter()
             .flat_map(|it| self.answers(&it.address))
             .all(|it| it.cluster_id == cluster.cluster_id);
+        reached.retain(|it| !self.is_misrouted(it.id));
         (is_one && !reached.is_empty()).then_some((cluster, reached))
     }
 }
@@ -111,6 +121,25 @@ impl Visitor<'_> {
     async fn all(&self, addresses: impl IntoIterator<Item = &String>) -> Result<BTreeMap<String, Visit>> {
         let visits = stream::iter(addresses).map(|it| async move { Ok((it.clone(), self.visit(it).await?)) });
         visits.buffer_unordered(VISITS_MAX).try_collect().await
+    }
+
+    /// See [`Network::identities`].
+    async fn identities(&self, network: &Network) -> Result<BTreeMap<i32, Vec<(SocketAddr, Identity)>>> {
+        let Some(ClusterDescription { cluster_id: Some(cluster_id), brokers, .. }) = network.cluster() else {
+            return Ok(BTreeMap::new());
+        };
+        let links = &Links::new(&self.context.config(&[], &[])?)?;
+        let identities = stream::iter(brokers).map(|broker| async move {
+            let mut found = Vec::new();
+            for (ip, contact) in network.visits[&broker.address].iter().flatten() {
+                if matches!(contact, Contact::Answered(it) if it.cluster_id.as_ref() == Some(cluster_id)) {
+                    let is_expected = || links.is_broker(&broker.address, *ip, cluster_id, broker.id);
+                    found.push((*ip, Identity::ask(self.time_limit, is_expected).await));
+                }
+            }
+            (broker.id, found)
+        });
+        Ok(identities.buffer_unordered(VISITS_MAX).collect().await)
     }
 
     async fn visit(&self, address: &str) -> Result<Visit> {

@@ -8,6 +8,7 @@ use ottla_outbound::CertificateFault;
 use super::{Commands, NO_CLUSTER, brokers::OLD_VERSION};
 use crate::{
     doctor::{
+        Identity,
         facts::{
             Facts,
             network::{Contact, leads_elsewhere},
@@ -98,7 +99,8 @@ const ADVERTISED_ELSEWHERE: Fault = Fault {
     severity: Status::Problem,
     what: "A broker advertises an address that leads to another broker.",
     why: "After the first contact, clients use only advertised addresses, so their requests go to the \
-          wrong place. This is common when Docker publishes a port under another number.",
+          wrong place. This is common when Docker publishes a port under another number, and with a load \
+          balancer in front of several brokers.",
     fix: "Restart the broker with its own address. For Apache Kafka, set advertised.listeners. For Ottla, \
           add this flag:",
 };
@@ -167,15 +169,15 @@ pub fn advertised(facts: &Facts, ottla: Commands<'_>) -> Check {
     let network = &facts.network;
     let Some(cluster) = network.cluster() else { return Check::skipped("advertised", NO_CLUSTER) };
     let is_ours = |other: &ClusterDescription| other.cluster_id == cluster.cluster_id;
-    let reached =
-        cluster.brokers.iter().filter(|it| network.answers(&it.address).into_iter().any(is_ours)).count();
+    let answering = cluster.brokers.iter().filter(|it| network.answers(&it.address).into_iter().any(is_ours));
+    let reached = answering.filter(|it| !network.is_misrouted(it.id)).count();
     let mut check = Check::new(
         "advertised",
         format!("reached {reached} of {}", counted(cluster.brokers.len(), "broker")),
     );
     // With several brokers, the answer does not say which of them was dialled.
-    let dialled =
-        network.seeds.iter().find(|it| cluster.brokers.len() == 1 && !network.answers(it).is_empty());
+    let is_alone = matches!(&cluster.brokers[..], [only] if !network.is_misrouted(only.id));
+    let dialled = network.seeds.iter().find(|it| is_alone && !network.answers(it).is_empty());
     let command =
         || format!("ottla serve --advertise {}", quoted(dialled.map_or("HOST:PORT", String::as_str)));
     let mut owners = HashMap::new();
@@ -233,6 +235,19 @@ pub fn advertised(facts: &Facts, ottla: Commands<'_>) -> Check {
             };
             check.find(fault, &subject, format!("{}: {reason}", location(address, *ip)), command);
         }
+        for (ip, identity) in network.identities.get(&broker.id).into_iter().flatten() {
+            let place = location(address, *ip);
+            match identity {
+                Identity::Other => {
+                    let detail = format!("{place}: another broker of the cluster answers there");
+                    check.find(&ADVERTISED_ELSEWHERE, &subject, detail, command());
+                }
+                Identity::Unanswered(why) => {
+                    check.skip(&[format!("cannot verify that {place} leads to {subject}: {why}")]);
+                }
+                Identity::Expected | Identity::Untold => {}
+            }
+        }
         let ips = |address: &str| network.visits[address].iter().flatten().map(|(ip, _)| *ip);
         if let Some(dialled) = dialled
             && reached == 1
@@ -240,6 +255,9 @@ pub fn advertised(facts: &Facts, ottla: Commands<'_>) -> Check {
         {
             check.note(format!("{subject} advertises {address}, not {dialled}; both work from here"));
         }
+    }
+    if cluster.brokers.len() > 1 && network.identities.values().flatten().any(|it| it.1 == Identity::Untold) {
+        check.note("this version of Kafka does not tell which of its brokers answers at an address");
     }
     check
 }
