@@ -327,12 +327,15 @@ fn a_waiting_machine_makes_no_first_boot_in_an_emptied_bucket() {
         let machine = with_failover(seed);
         drop(serving(&machine));
         let other = machine.other();
-        let waiting = thread::spawn(move || other.die_during_start(100));
+        // It does not forget the broker when it restarts.
+        let waiting = thread::spawn(move || (0..2).for_each(|_| other.die_during_start(50)));
         pass_seconds(5);
         delete(&machine, "");
-        pass_seconds(5);
-        assert_eq!(awaited(&machine), Some(Awaited::Bucket));
-        pass_seconds(100);
+        for seconds in [5, 80] {
+            pass_seconds(seconds);
+            assert_eq!(awaited(&machine), Some(Awaited::Bucket));
+        }
+        pass_seconds(20);
         waiting.join().unwrap();
         assert_eq!(count(&machine, "claims/"), 0);
     });

@@ -14,6 +14,8 @@ pub const FOREIGN_BYTES_FILE: &str = "foreign.bytes";
 pub const LOCK_FILE: &str = "lock";
 /// The sent alerts, which the monitor writes. A directory without data can have them, after a refused start.
 pub const ALERTS_FILE: &str = "alerts";
+/// An empty file in a directory without data: its bucket has had a broker, so an empty bucket is not a new one.
+pub const STANDBY_FILE: &str = "standby";
 /// Name of the file that each start creates anew, and by which the next start recognises a copy.
 pub const RUNNING_FILE: &str = "running";
 /// Name of the file that caches the greatest timestamps of closed segments.

@@ -7,6 +7,7 @@
 //! | `owner` | watches the owner from another machine |
 //! | `fence` | refuses a store or a mount on which claims cannot work |
 //! | `first_boot` | tells a new bucket from one whose backup is missing |
+//! | `seen_claims` | remembers that the bucket has had a broker |
 //! | `wait` | tells why a start waits |
 //!
 //! Invariants:
@@ -18,12 +19,13 @@ mod first_boot;
 mod heartbeat;
 mod lease;
 mod owner;
+mod seen_claims;
 mod wait;
 
 use std::{cell::Cell, io::ErrorKind, path::Path, sync::Arc, time::Duration};
 
 use ottla_storage::Clock;
-use ottla_storage_files::file_names::{ALERTS_FILE, LOCK_FILE, RESERVE_FILE};
+use ottla_storage_files::file_names::{ALERTS_FILE, LOCK_FILE, RESERVE_FILE, STANDBY_FILE};
 use ottla_storage_local::{Environment, Options, formats::lock};
 use ottla_storage_tools::target::check_empty;
 use tokio::sync::watch;
@@ -33,6 +35,7 @@ pub use self::wait::{Awaited, Wait};
 use self::{
     lease::HEARTBEAT_INTERVAL,
     owner::{Sighting, Signs, Successor},
+    seen_claims::SeenClaims,
     wait::Waits,
 };
 use crate::{
@@ -56,8 +59,7 @@ pub(crate) struct Failover<'a> {
     bucket: &'a Bucket,
     /// The monotonic time at which the leases of all other brokers have ended. It is known after the first claim.
     others_end: Cell<Option<Duration>>,
-    /// The highest claim that this start has seen while it waited, or 0.
-    highest_claim: Cell<u64>,
+    seen_claims: SeenClaims,
     has_checked_store: Cell<bool>,
     pub(crate) waits: Waits<'a>,
 }
@@ -74,7 +76,7 @@ impl<'a> Failover<'a> {
             dir,
             bucket,
             others_end: Cell::default(),
-            highest_claim: Cell::default(),
+            seen_claims: SeenClaims::of(dir),
             has_checked_store: Cell::default(),
             waits: Waits::new(waits, &*environment.clock),
         }
@@ -171,7 +173,9 @@ impl<'a> Failover<'a> {
     /// Whether the directory has no data. It removes the files of a first boot that has ended before it had any.
     fn is_empty(&self) -> Result<bool, OpenError> {
         let _lock = lock(self.dir)?;
-        if check_empty(self.dir, &[&EARLY_FILES[..], &[LOCK_FILE, ALERTS_FILE]].concat()).is_err() {
+        if check_empty(self.dir, &[&EARLY_FILES[..], &[LOCK_FILE, ALERTS_FILE, STANDBY_FILE]].concat())
+            .is_err()
+        {
             return Ok(restore::is_unfinished(self.dir));
         }
         for path in EARLY_FILES.map(|name| self.dir.join(name)) {
@@ -191,7 +195,7 @@ impl<'a> Failover<'a> {
         claims::check_kind(bucket)?;
         moved::refuse_backup(bucket)?;
         self.check_fence()?;
-        if self.highest_claim.get() == 0 && first_boot::is_unused(bucket)? {
+        if self.seen_claims.highest() == 0 && first_boot::is_unused(bucket)? {
             // A mistake shows before the wait.
             first_boot::prepare(bucket)?;
         }
@@ -254,7 +258,7 @@ impl<'a> Failover<'a> {
     }
 
     fn wait_for_owner(&self, successor: Successor) -> Result<(Signs, Sighting), ClaimError> {
-        owner::wait_until_gone(successor, self.bucket, self.environment, &self.highest_claim, &self.waits)
+        owner::wait_until_gone(successor, self.bucket, self.environment, &self.seen_claims, &self.waits)
     }
 
     /// Each start checks, because somebody may have turned on versioning since the last one.

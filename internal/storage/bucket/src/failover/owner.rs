@@ -1,6 +1,6 @@
 //! Watches the owner of a bucket from another machine. It never compares the clocks of the two.
 
-use std::{cell::Cell, time::Duration};
+use std::time::Duration;
 
 use ottla_storage::Clock;
 use ottla_storage_local::Environment;
@@ -9,6 +9,7 @@ use super::{
     fence,
     heartbeat::{Heartbeat, Stage},
     lease::LEASE,
+    seen_claims::SeenClaims,
     wait::{Awaited, Waits},
 };
 use crate::{
@@ -79,12 +80,12 @@ pub(super) struct Sighting {
 /// Waits until the bucket has no living owner.
 ///
 /// An outage ends the wait with an error. The next one counts from zero, because the outage may have silenced the owner too.
-/// `highest_claim` outlasts such errors. Claims only grow, so a bucket that shows a lower one has lost objects.
+/// `seen` outlasts such errors. Claims only grow, so a bucket that shows a lower one has lost objects.
 pub(super) fn wait_until_gone(
     successor: Successor,
     bucket: &Bucket,
     environment: &Environment,
-    highest_claim: &Cell<u64>,
+    seen: &SeenClaims,
     waits: &Waits<'_>,
 ) -> Result<(Signs, Sighting), ClaimError> {
     let clock = &*environment.clock;
@@ -99,8 +100,8 @@ pub(super) fn wait_until_gone(
     let mut announcement_pause = first_announcement;
     let mut write_due = since;
     loop {
-        highest_claim.set(highest_claim.get().max(signs.claim));
-        let owner = if signs.claim < highest_claim.get() { Owner::Lost } else { signs.owner };
+        seen.add(signs.claim)?;
+        let owner = if signs.claim < seen.highest() { Owner::Lost } else { signs.owner };
         if matches!(owner, Owner::WithLease | Owner::WithoutLease(..)) && clock.monotonic() >= write_due {
             claims::reserve(for_writes)?;
             write_due = clock.monotonic() + WRITE_INTERVAL;
@@ -123,7 +124,9 @@ pub(super) fn wait_until_gone(
             Owner::Lost => (
                 Awaited::Bucket,
                 format!(
-                    "{url} has lost the claim of a broker that may still run. Bring the deleted objects back, or mount the folder again"
+                    "{url} has lost the claim of a broker that may still run. Bring the deleted objects back, or mount the folder again. \
+                     To begin a new backup there, delete {} and restart",
+                    seen.file.display()
                 ),
             ),
             Owner::WithLease => (

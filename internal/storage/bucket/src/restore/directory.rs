@@ -15,7 +15,7 @@ use std::{
 use ottla_storage::Disk;
 use ottla_storage_files::{
     data_dir::{ACCESS_FILE, CLOCK_FILE, DirLock, UNFINISHED_STATE, is_incomplete},
-    file_names::{ALERTS_FILE, LOCK_FILE},
+    file_names::{ALERTS_FILE, LOCK_FILE, STANDBY_FILE},
     watermark::CHECKPOINT_MARK,
 };
 use ottla_storage_local::{
@@ -31,7 +31,7 @@ use crate::claims::BUCKET_FILE;
 /// An empty file that tells an interrupted restore from an interrupted backup.
 const MARK_FILE: &str = "restore.incomplete";
 /// A directory with only these files counts as empty.
-const NO_DATA_FILES: [&str; 3] = [LOCK_FILE, MARK_FILE, ALERTS_FILE];
+const NO_DATA_FILES: [&str; 4] = [LOCK_FILE, MARK_FILE, ALERTS_FILE, STANDBY_FILE];
 /// See [`SavedChain`](super::saved_chain::SavedChain).
 const SAVED_CHAIN_FILE: &str = "restore.download";
 /// See [`LaterAccess`](super::later_access::LaterAccess).
