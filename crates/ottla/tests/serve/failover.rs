@@ -83,7 +83,8 @@ fn a_replacement_has_every_acknowledged_record_and_leaves_no_gap() {
         receiver.log.lock().unwrap().last_text.contains("every change that the old broker has acknowledged")
     };
     assert!(eventually(is_complete), "{:?}", receiver.take());
-    assert!(new.get("/api/v1/findings").to_string().contains("took-over"));
+    let findings = shell(&new.broker).run("ottla doctor -o json || true");
+    assert!(findings.contains("took-over") && !findings.contains("data-restored"), "{findings}");
     let args = [&args[..3], &["--listen=127.0.0.1:0", "--set=http.listen=off"]].concat();
     check_refused(old.dir.path(), &args, 4, &["another broker has taken over"]);
 }

@@ -17,7 +17,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use ottla_health::{
     Finding, Severity,
-    catalogue::{self, BROKER_STOPPED, DATA_RESTORED},
+    catalogue::{self, BROKER_STOPPED, DATA_RESTORED, TOOK_OVER},
 };
 use ottla_records::crc::crc32c;
 use ottla_storage::conditions::fingerprint;
@@ -157,7 +157,8 @@ impl SentAlerts {
     pub fn observe(&mut self, report: &Report, now: i64) {
         self.follow_clock(now);
         self.forget_ended(now);
-        if report.findings.iter().any(|it| it.code == DATA_RESTORED.code && !self.has(it)) {
+        let restores = [DATA_RESTORED.code, TOOK_OVER.code];
+        if report.findings.iter().any(|it| restores.iter().any(|code| it.code == *code) && !self.has(it)) {
             // Its message says that all earlier alerts have ended, so the operator hears again of the faults that remain.
             self.entries.iter_mut().for_each(|it| it.is_quiet = true);
         }

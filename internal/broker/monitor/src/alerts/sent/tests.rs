@@ -365,12 +365,15 @@ fn the_sent_alerts_and_the_report_of_version_0_5_are_understood() {
 
 #[test]
 fn each_restore_repeats_the_faults_that_remain_and_ends_the_others() {
-    let mut sent = SentAlerts::default();
-    let remains = case("retention-paused", "");
-    let first = case("data-restored", "first");
-    run(&mut sent, 0..100, |_| report([remains.clone(), first.clone(), case("group-stuck", "mail")]));
-    let messages = run(&mut sent, 100..1000, |_| report([remains.clone(), case("data-restored", "second")]));
-    assert_eq!(messages, [(110, Begun, "data-restored".into(), 2), (150, Ended, "data-restored".into(), 2)]);
+    for code in ["data-restored", "took-over"] {
+        let mut sent = SentAlerts::default();
+        let remains = case("retention-paused", "");
+        let first = case(code, "first");
+        run(&mut sent, 0..100, |_| report([remains.clone(), first.clone(), case("group-stuck", "mail")]));
+        let messages = run(&mut sent, 100..1000, |_| report([remains.clone(), case(code, "second")]));
+        let counts = Vec::from_iter(messages.into_iter().map(|(at, change, _, count)| (at, change, count)));
+        assert_eq!(counts, [(110, Begun, 2), (150, Ended, 2)], "{code}");
+    }
 }
 
 #[test]
