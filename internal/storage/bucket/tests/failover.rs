@@ -78,7 +78,7 @@ fn delete(machine: &Machine, prefix: &str) {
     }
 }
 
-/// What the starts of these options wait for.
+/// The reason why the machine's start waits, if it does.
 fn awaited(machine: &Machine) -> Option<Awaited> {
     machine.copy.waits.borrow().as_ref().map(|wait| wait.awaited)
 }

@@ -1,4 +1,4 @@
-//! What a topic does beside storing records. The mirror and the undelete both decide by it what a copy would lose.
+//! A topic's role as an ordered topic, a view or a schedule. The mirror and the undelete use it to decide what a copy would lose.
 
 use ottla_cli_shared::lookup::{ORDER_TOPIC, ORDER_VIEW, SCHEDULE_TARGET};
 use ottla_client::admin::ConfigDescription;

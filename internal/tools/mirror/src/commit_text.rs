@@ -4,7 +4,7 @@
 
 use crate::offset_map::OffsetMap;
 
-/// In release 0.7, one of these followed the map.
+/// Progress that release 0.7 has stored ends with one of these words. The parser ignores them.
 const RUNNING: &str = " running";
 const STOPPED: &str = " stopped";
 

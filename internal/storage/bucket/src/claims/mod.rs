@@ -47,7 +47,7 @@ use crate::{
     cuts::{Chain, ChainError, CutId, Target, steps::Step},
 };
 
-/// A running broker looks for an announcement in each interval, and at least within the first time. The second is for its requests.
+/// The longest time between a running broker's looks for an announcement, and the time for its requests.
 /// A restore does not know that broker's interval, so it waits for the sum.
 pub(crate) const CLONE_WAIT: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(2));
 /// A start waits this long for an answer from its own bucket.

@@ -32,7 +32,7 @@ use crate::{
 
 /// The longest pause after a failure.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
-/// The same while producers are refused.
+/// The longest pause after a failure while the broker refuses producers.
 const AWAITED_RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// The least time between the beginnings of two uploads for waiting clients, unless they are large. It bounds the cost of the requests.
 const UPLOAD_INTERVAL: Duration = Duration::from_millis(100);
@@ -59,9 +59,9 @@ struct Cutter<'a> {
     part_bytes: u64,
     /// `None` while only a cut can continue the copy.
     stepper: Option<Stepper>,
-    /// They wait for the running upload, or for a later one.
+    /// The callers that wait for the running upload, or for a later one.
     waiters: Vec<Waiter>,
-    /// The monotonic time before which no small upload begins for them.
+    /// The monotonic time before which no small upload begins for the waiters.
     paused_until: Duration,
 }
 

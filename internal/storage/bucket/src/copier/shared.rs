@@ -155,13 +155,13 @@ pub(super) struct CopierState {
     /// Why the last attempt of the cutter has failed.
     pub(super) cut_failure: Option<BackupError>,
     pub(super) do_bases_fail: bool,
-    /// They want to know when the bucket has all earlier changes. The cutter takes them before each upload.
+    /// The callers that wait until the bucket has all earlier changes. The cutter takes them before each upload.
     pub(super) waiters: Vec<Waiter>,
     /// The last cut that may have steps.
     pub(super) last_with_steps: Option<CutId>,
     /// The monotonic time from which `bucket.max.lag.ms` refuses records.
     pub(super) lag_deadline: Option<Duration>,
-    /// The same for `durability = "bucket"`, while an upload runs or fails.
+    /// The monotonic time from which `durability = "bucket"` refuses records. It is set while an upload runs or fails.
     pub(super) upload_deadline: Option<Duration>,
     pub(super) cuts: Requests,
     pub(super) bases: Requests,

@@ -20,7 +20,7 @@ pub(crate) const COUNT_MAX: u64 = 100;
 pub(crate) struct Step {
     /// The cut that it continues.
     pub(crate) cut: CutId,
-    /// From 1.
+    /// The first step of a cut has the number 1.
     pub(crate) number: u64,
     pub(crate) time: TimestampMs,
 }

@@ -11,7 +11,7 @@ use crate::{
 };
 
 pub(super) const HEARTBEATS: &str = "heartbeats";
-/// It names the long spans.
+/// The folder that names the long spans.
 const INDEX: &str = "heartbeats/index";
 /// The heartbeats of about 15 days. Its folder names the short spans.
 const LONG_SPAN: u64 = 1 << 18;

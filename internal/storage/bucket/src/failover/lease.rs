@@ -51,7 +51,7 @@ pub(crate) struct Term {
     failure: Mutex<Option<String>>,
 }
 
-/// What the heartbeats say about this run of the broker.
+/// The state of this run of the broker, which its heartbeats report.
 struct Run {
     /// See [`Heartbeat::starts`].
     starts: u64,

@@ -13,7 +13,7 @@ use crate::{
 };
 
 pub(super) struct Evidence {
-    /// A sentence.
+    /// A sentence that describes the evidence to the operator.
     pub(super) text: String,
     /// Whether a later cut may have been complete. Otherwise a broker that waits for its bucket has acknowledged nothing of that data.
     pub(super) may_be_acknowledged: bool,

@@ -44,7 +44,7 @@ const GATHERING_MAX: i64 = 30_000;
 const BURST: i64 = 10;
 const MESSAGE_INTERVAL: i64 = 10 * MINUTE;
 
-/// What the operator has heard. It survives restarts, and passes between the brokers of a cluster.
+/// The alerts that the operator has received. They survive restarts, and pass between the brokers of a cluster.
 #[derive(Clone, Default, Deserialize, Serialize)]
 #[serde(default)]
 pub struct SentAlerts {
